@@ -21,17 +21,17 @@ export function describeComparison(comparison: Comparison): string {
 }
 
 const CAUSES =
-  "The cause is an edit of the reducer, `initial` or the state machine, code that is not deterministic, another version of Node.js (which may change the result of `**` or `Math.pow`), or an edited `comparable`";
+  "The cause is an edit of the reducer, `initial` or the state machine, code that is not deterministic, another version of Node.js (which may change the result of `**` or `Math.pow`), or an edited `comparable` or `stateCodec`";
 /** The ways out of a changed replay, other than the old code. */
 const OTHER_WAYS_OUT =
-  "If only `comparable` was edited, raise `version`. If no code gives the old state, or you want the replayed one, first copy the data directory, and then start each member once with `compare: { strict: false }`";
+  "If only `comparable` or `stateCodec` was edited, raise `version`. If no code gives the old state, or you are undoing an edit that has served, accept the replayed state, which may lack writes: copy the data directories, start each member with `compare: { strict: false }`, and once `rxraft compare` finds them equal, call `takeSnapshot()` on each";
 
 export function describeDifference(event: EventBodies["StatesDiffer"], node: NodeId): string {
   const { index, equalIndex, isReplay } = event;
   if (isReplay)
     return (
       `the log of ${node} has led to another state at entry ${index} than before the restart. ${CAUSES}. ` +
-      "If you want that state, call `takeSnapshot()` on each member, and remove `compare: { strict: false }` if you have set it. Going back to the old code loses the actions that only the new code accepts"
+      "A member that refuses this state says what to do in its DivergedError. If it serves the state, and you want that, call `takeSnapshot()` on each member. Going back to the old code loses the actions that it has served and only the new code accepts"
     );
   const since = equalIndex > 0 ? `; they were equal at entry ${equalIndex}` : "";
   if (event.sqliteConflict !== undefined)
@@ -68,8 +68,8 @@ export function describeSuspension(node: NodeId): string {
 export function describeOutvoted(node: NodeId, conflict: string | null): string {
   const advice =
     conflict ??
-    `\`rxraft compare\` shows the difference. If ${node} runs other code or another \`comparable\`, restart it with that of the majority. Otherwise replace its disk`;
-  return `a majority has another state than ${node}, so ${node} serves nothing; use another member. It may have the only copy of some writes, so first back it up with \`POST /backup?consistency=stale\`. ${advice}`;
+    `\`rxraft compare\` shows the difference. If ${node} runs other code or another \`comparable\`, restart it with that of the majority. If the difference is harmless, list its path in \`compare.ignore\`. Otherwise replace its disk`;
+  return `a majority has another state than ${node}, so ${node} refuses calls; use another member. It may have the only copy of some writes, so first back it up to a new file, with \`POST /backup?consistency=stale\` or that consistency in \`saveBackup\`. ${advice}`;
 }
 
 export function describeKeptState(node: NodeId, index: LogIndex): string {

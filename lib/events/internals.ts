@@ -51,8 +51,10 @@ export interface NodeInternals extends FilledInternals {
   readonly setOpening: (isOpening: boolean) => void;
   /** See `Comparer.whenJudged`. */
   readonly whenJudged: () => Promise<void> | null;
-  /** The error for the callers of a member whose replay has changed, for its whole run; null for any other member. */
-  readonly suspension: () => DivergedError | null;
+  /** See `Comparer.refusal`. */
+  readonly refusal: () => DivergedError | null;
+  /** True if the replay has changed. That is known from the start on, and never ends. */
+  readonly isSuspended: () => boolean;
 }
 
 /** The internals that `internalsOf` fills in if a node lacks them. */

@@ -53,6 +53,22 @@ describe.each([false, true])("with a thread: %p", (hasThread) => {
     return work;
   }
 
+  test("a machine whose calls have all ended can start again at the moment of the stop", async () => {
+    const machine = new Tally() as Machine;
+    holdOnce(machine, "apply")();
+    const first = create(machine);
+    await within(1_000, first.start());
+    await clock.advance(3_000);
+    await within(1_000, first.propose(1));
+    let next = first;
+    const starting = new Promise((resolve) =>
+      first.events.subscribe({ complete: () => resolve((next = create(machine, new MemoryStorage())).start()) }),
+    );
+    await within(1_000, Promise.all([first.stop(), starting]));
+    expect(next.metrics.value.runningState).toBe("running");
+    await within(1_000, next.stop());
+  });
+
   /** The start is refused without any effect, and works once the call has ended. */
   async function expectRefusalUntil(release: () => void, wrap: () => Machine): Promise<void> {
     const storage = new MemoryStorage(disk);

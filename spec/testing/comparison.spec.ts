@@ -54,10 +54,11 @@ describe("simulated members", () => {
     "outvote the one whose reducer is wrong in a rare case, and name the path, without a process warning",
     async () => {
       const emitWarning = jest.spyOn(process, "emitWarning");
-      const { events, cluster } = await observed({
-        seed: 1,
+      const { events, cluster, counts } = await observed({
+        seed: 2,
         plan: { ...STORES, ...RESTARTS, operations: [], hasWrongReducer: true },
       });
+      expect(counts.checked["call of a member that knows its state to be wrong"]).toBeGreaterThan(0);
       const verdict = {
         verdict: "differ",
         outvoted: [cluster.stores?.wrongReducer?.id],
@@ -67,6 +68,13 @@ describe("simulated members", () => {
       expect(emitWarning).not.toHaveBeenCalled();
     },
   );
+
+  long(it)("refuse an edited reducer, and serve again with the old one", async () => {
+    const plan = { ...STORES, ...RESTARTS, operations: [], hasWrongReducer: true };
+    const { events, counts } = await observed({ seed: 1, plan });
+    expect(counts.checked["refusal of a changed replay"]).toBeGreaterThan(0);
+    expect(lastVerdicts(events).map(({ verdict }) => verdict)).toEqual(["equal", "equal", "equal"]);
+  });
 
   long(it)("migrate at one index while they crash, are upgraded and go back", async () => {
     const plan = { ...STORES, ...RESTARTS, hasRollouts: true };

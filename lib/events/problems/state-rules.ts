@@ -58,7 +58,7 @@ export const STATE_PROBLEMS = {
     message:
       "After a restart, the log has led to another state on <members>: the code was edited, or is not deterministic.",
     nextStep:
-      "Stop the rollout, restart <members> with the old code, and ship the edit as a migration. If you want the new state instead, copy the data directories, start each member with `compare: { strict: false }`, and call takeSnapshot() on it.",
+      "Stop the rollout, restart <members> with the old code, and ship the edit as a migration. If you want the new state instead, copy the data directories, start each member with `compare: { strict: false }`, and if they are equal, call takeSnapshot() on each.",
     about:
       "It lasts until those members are back with the old state, have taken a snapshot, or are removed. See [The state has changed after a restart](../operations/troubleshooting.md#the-state-has-changed-after-a-restart).",
     find: ({ comparison }) =>

@@ -29,7 +29,6 @@ import { type Delay, isTrial, MessageCodec, type Numbered, type Verdict } from "
 import { MissedPasses } from "./missed-passes.js";
 import { NOT_COMPARED } from "./pass.js";
 import { StateSampler } from "./state-sampler.js";
-import { mayBeHarmless } from "./harmless.js";
 import { awaitFirstVerdict } from "./first-verdict.js";
 import { ReplayCheck } from "./replay-check.js";
 
@@ -93,7 +92,13 @@ export class Comparer implements Inspector {
     this.context = { ...parts, run, fold, codec: new MessageCodec(), onError: failures.ofListener(), migrator: null };
     this.sampler = new StateSampler(
       this.context,
-      () => ({ ...this.past, isOutvoted: this.isOutvoted, isReplayChanged: this.replay.changedAt !== null }),
+      () => ({
+        ...this.past,
+        isOutvoted: this.isOutvoted,
+        isReplayChanged: this.replay.changedAt !== null,
+        ignore: parts.resolved.compare?.ignore,
+        missed: this.replay.missed,
+      }),
       (reason) => this.reportIncomparable(reason),
     );
     this.replay = new ReplayCheck(this.context, this.sampler);
@@ -123,7 +128,7 @@ export class Comparer implements Inspector {
     if (!this.isOutvoted && !this.replay.isSuspended) return null;
     const { core, compare } = this.context.resolved;
     if (compare?.strict !== true) return null;
-    const { sqliteConflict = null } = this.context.fold.current;
+    const { sqliteConflict } = this.context.fold.current;
     return new DivergedError(
       this.replay.isSuspended ? describeSuspension(core.id) : describeOutvoted(core.id, sqliteConflict),
     );
@@ -211,13 +216,14 @@ export class Comparer implements Inspector {
     this.latest = { term, id };
     if (message.type === "check" && message.trial === null) this.missedPasses.noteCheck();
     if (message.type !== "verdict") return this.sampler.handle(from, message, index);
-    if (this.replay.isSuspended && message.verdict.heard.members.length > 0) {
-      const error = this.replay.judge(message.verdict);
-      if (error !== null) return this.fail(error);
-      this.warnOfSuspension();
+    const { isSuspended } = this.replay;
+    const error = isSuspended ? this.replay.judge(message.verdict) : this.replay.judgeByOthers(message.verdict);
+    if (error !== null) return this.fail(error);
+    this.take(message.verdict);
+    if (message.verdict.heard.members.length > 0) {
+      if (isSuspended) this.warnOfSuspension();
       this.judged.next();
     }
-    this.take(message.verdict);
     this.takeAsNewcomer(from, message.verdict);
   }
 
@@ -239,9 +245,9 @@ export class Comparer implements Inspector {
     return this.sampler.digestAt(index);
   }
 
-  /** Null unless this member is suspended. Rejects with a `DivergedError` if it fails for that. */
+  /** Null unless this member starts suspended or outvoted. A verdict may clear it, or fail it with a `DivergedError`. */
   whenJudged(): Promise<void> | null {
-    return this.replay.isSuspended ? awaitFirstVerdict(this.judged, this.context) : null;
+    return this.refusal === null ? null : awaitFirstVerdict(this.judged, this.context);
   }
 
   /** Runs after every turn, so it only compares a few numbers unless something has changed. */
@@ -371,7 +377,9 @@ export class Comparer implements Inspector {
     const equalIndex = Math.max(verdict.comparison.equalIndex, this.known.comparison.equalIndex);
     const { migrator, order, resolved } = this.context;
     const { id } = resolved.core;
-    const isExcused = !this.isOutvoted && mayBeHarmless(verdict, resolved.compare?.ignore ?? []);
+    // In a cluster with members of rxraft 0.8.0, timers that differ may have only another order of keys.
+    const isExcused =
+      !this.isOutvoted && verdict.comparison.difference?.path === "timers" && verdict.isByValue !== true;
     const outvoted = verdict.comparison.outvoted.filter((each) => each !== id || !isExcused);
     const comparison = { ...verdict.comparison, equalIndex, outvoted };
     const { digest } = this.sampler;
@@ -385,6 +393,7 @@ export class Comparer implements Inspector {
       this.checkedAt = heard.index;
       this.askMs = FIRST_ASK_MS;
     }
+    if (majority.includes(id)) this.replay.agreedAt = heard.index;
     if (digest?.index === heard.index) {
       const isAgreed = this.replay.changedAt === null ? majority.includes(id) : this.replay.isBuiltOn(digest, verdict);
       if (isAgreed) order({ type: "remember", digest });

@@ -170,10 +170,10 @@ export class ComparisonLeader {
     this.known = { ...this.known, comparison: pass.verdict(true) };
     const heard = { index: pass.index, members: pass.heard };
     const tickets = Object.fromEntries(this.serving);
-    const { differedThrough, isByValue, majority, versions } = pass;
+    const { differedThrough, isByValue, majority, missed, versions } = pass;
     const { confirmed, strays, successors } = pass.newcomers;
     this.strays = new Map(strays.map((id) => [id, this.strays.get(id) ?? -Infinity]));
-    const findings = { heard, majority, isByValue, differedThrough, confirmed, strays, versions };
+    const findings = { heard, majority, isByValue, differedThrough, confirmed, strays, missed, versions };
     this.inquiry.announce(pass.members, { ...this.known, ...findings, tickets, values });
     const successor = successors.find((id) => fold.current.membership.effective.voters.includes(id));
     if (successor !== undefined) order({ type: "handOver", to: successor });

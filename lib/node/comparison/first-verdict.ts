@@ -7,8 +7,8 @@ import type { Context } from "./context.js";
 const VERDICT_MS = 30_000;
 
 /**
- * Waits for the first verdict on a suspended member, so that a store which must fail never opens. Without a leader, the
- * wait ends early, because the program may be about to open the other members.
+ * Waits for the first verdict on a suspended or outvoted member. So a store that must fail never opens, and a repaired one
+ * opens fit. Without a leader, the wait ends early, because the program may be about to open the other members.
  */
 export function awaitFirstVerdict(verdict: Observable<void>, { clock, fold, resolved }: Context): Promise<void> {
   const leaderMs = 2 * resolved.core.electionTimeoutMaxMs;

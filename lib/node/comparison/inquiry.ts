@@ -1,5 +1,6 @@
 import type { Waits } from "../../base/waits.js";
 import type { LogIndex, NodeId, Term } from "../../core/entry.js";
+import { MAX_IGNORED } from "../engine/comparison/options.js";
 import type { Context } from "./context.js";
 import {
   type Answers,
@@ -49,6 +50,7 @@ export class Inquiry {
   /** For each request since the last `takeWorkMs`, the work of its slowest member. */
   private workMs = 0;
   private slowestMs = 0;
+  private ignored = new Map<NodeId, CheckAnswer["ignore"]>();
   private lastId = 0;
   private open: OpenRequest | null = null;
   /** While commands are held back, members have until this time, because a migration may block their threads. */
@@ -66,8 +68,11 @@ export class Inquiry {
    */
   async check(members: readonly NodeId[], from: unknown, trial: number | null = null, retries = 0): Promise<Check> {
     const { resolved } = this.context;
-    const ignore = resolved.compare?.ignore ?? [];
+    // A path that one member ignores must not stop it while the others still wait for that list.
+    const lists = [resolved.compare?.ignore, ...members.map((id) => this.ignored.get(id))];
+    const ignore = [...new Set(lists.flatMap((list) => list ?? []))].slice(0, MAX_IGNORED);
     const answers = await this.ask(members, { type: "check", from, ignore, trial }, retries);
+    this.ignored = new Map(members.map((id) => [id, answers.get(id)?.ignore ?? this.ignored.get(id)]));
     const pages = [...answers].flatMap(([id, { page }]) => (page.kind === "digest" ? [{ id, ...page }] : []));
     const reference = pages.find(({ id }) => id === resolved.core.id) ?? pages[0];
     const groups = new Map<string, NodeId[]>();

@@ -8,6 +8,7 @@ import { type Check, isText, listOf, optional, orNull, shape } from "../../base/
 import { isValidId, type LogIndex, type NodeId, type Term } from "../../core/entry.js";
 import type { Comparison } from "../../core/events.js";
 import { isRecord } from "../../core/is-record.js";
+import type { SharedDigest } from "../engine/comparison/note.js";
 import { isIgnorable } from "../engine/comparison/options.js";
 
 export interface Numbered {
@@ -46,6 +47,9 @@ export interface CheckAnswer {
   /** See `Note`. */
   readonly isNew: boolean;
   readonly differedThrough: LogIndex;
+  /** The member's option `ignore`, and the stored digest that its replay has missed if it is suspended. */
+  readonly ignore?: readonly string[] | undefined;
+  readonly missed?: SharedDigest | undefined;
   readonly page:
     /** Only digests of the same `scope` can be compared. `digest` is `byBytes`; rxraft 0.8.0 sends no `byValue`. */
     | {
@@ -92,6 +96,8 @@ export interface Verdict {
   readonly differedThrough?: LogIndex;
   readonly confirmed?: readonly NodeId[];
   readonly strays?: readonly NodeId[];
+  /** For each member that has the same state as a suspended one, the digest which that one has missed. */
+  readonly missed?: Readonly<Record<NodeId, SharedDigest>>;
   /** See `CheckAnswer.version`. */
   readonly versions?: Readonly<Record<NodeId, number>>;
 }
@@ -142,6 +148,8 @@ const isFlag: Check = (value) => typeof value === "boolean";
 const isId: Check = (value) => typeof value === "string" && isValidId(value);
 const isIds = listOf(isId);
 const NUMBERED = { term: isCount, id: isCount };
+const isHash: Check = (value) => typeof value === "string" && /^[\da-f]{16}$/.test(value);
+const isMissed = shape({ index: isCount, digest: isHash, rules: isHash, isBinding: isFlag });
 
 const isVerdict = shape({
   comparison: shape({
@@ -161,6 +169,7 @@ const isVerdict = shape({
   differedThrough: optional(isCount),
   confirmed: optional(isIds),
   strays: optional(isIds),
+  missed: optional(byMember(isMissed)),
   versions: optional(byMember(isCount)),
 });
 
@@ -188,6 +197,8 @@ const ANSWERS: Readonly<Record<Request["type"], Check>> = {
     isReplayChanged: isFlag,
     isNew: isFlag,
     differedThrough: isCount,
+    ignore: optional(listOf(isIgnorable)),
+    missed: optional(isMissed),
     page: (value) => isDigest(value) || isExcuse(value),
   }),
   survey: shape({

@@ -1,6 +1,7 @@
 import { type Configuration, membersOf, voteResult } from "../../core/configuration.js";
 import type { LogIndex, NodeId } from "../../core/entry.js";
 import type { Difference } from "../../core/events.js";
+import type { SharedDigest } from "../engine/comparison/note.js";
 import type { Check } from "./inquiry.js";
 import type { CheckAnswer, Verdict } from "./messages.js";
 import { Newcomers } from "./newcomers.js";
@@ -27,6 +28,8 @@ export class Pass {
   difference: Difference | null = null;
   /** See `Verdict.majority`. */
   majority: readonly NodeId[] = [];
+  /** See `Verdict.missed`. */
+  readonly missed: Record<NodeId, SharedDigest> = {};
   readonly newcomers: Newcomers;
   private pages = 0;
   private readonly unchecked = new Map<NodeId, string>();
@@ -58,7 +61,12 @@ export class Pass {
     this.heard = this.heard.filter((id) => answers.has(id));
     const agreeing = groups.find((group) => this.isMajority(group)) ?? [];
     this.agreeing = this.agreeing.filter((id) => agreeing.includes(id));
-    this.majority = this.pages === 1 && next === undefined ? this.trustedMajorityOf(check) : [];
+    const isWhole = this.pages === 1 && next === undefined;
+    this.majority = isWhole ? this.trustedMajorityOf(check) : [];
+    for (const group of isWhole ? groups : []) {
+      const [missed] = group.flatMap((id) => answers.get(id)?.missed ?? []);
+      if (missed !== undefined) for (const id of group) this.missed[id] = missed;
+    }
   }
 
   /** The members against which a majority agrees in this check, and that are not outvoted yet. */

@@ -1,6 +1,6 @@
 import { DivergedError } from "../../base/errors.js";
 import { membersOf, voteResult } from "../../core/configuration.js";
-import type { LogIndex, NodeId } from "../../core/entry.js";
+import { type LogIndex, type NodeId, ofNode } from "../../core/entry.js";
 import type { EventBodies } from "../../core/events.js";
 import { describeRefusedReplay } from "../../events/comparison-text.js";
 import type { SharedDigest } from "../engine/comparison/note.js";
@@ -22,7 +22,10 @@ export class ReplayCheck {
   changedAt: LogIndex | null = null;
   /** The state was the same as before the restart at this index. */
   equalAt: LogIndex = 0;
-  isSuspended = false;
+  /** The stored digest that the replay has missed; undefined unless this member is suspended. */
+  missed: SharedDigest | undefined;
+  /** The latest index at which this member has had the state of a majority. */
+  agreedAt: LogIndex = 0;
   /** The digest that the replay has had at `changedAt`. */
   private replayed = "";
 
@@ -30,6 +33,10 @@ export class ReplayCheck {
     private readonly context: Context,
     private readonly sampler: Pick<StateSampler, "digestAt">,
   ) {}
+
+  get isSuspended(): boolean {
+    return this.missed !== undefined;
+  }
 
   /** True if a changed replay no longer counts, because a snapshot or an entry has taken its place. */
   get isCovered(): boolean {
@@ -45,14 +52,15 @@ export class ReplayCheck {
   }
 
   /** Call it while the state machine stands at the digest's index. */
-  async compare({ index, digest, rules, isBinding }: SharedDigest): Promise<ReplayFinding> {
+  async compare(stored: SharedDigest): Promise<ReplayFinding> {
+    const { index, digest, rules, isBinding } = stored;
     const own = await this.sampler.digestAt(index);
     if (own?.byRules[rules] === undefined) return this.finding;
     if (own.byRules[rules] === digest) this.equalAt = index;
     else {
       this.replayed = own.digest;
       this.changedAt = index;
-      this.isSuspended = isBinding && this.context.resolved.compare?.strict === true;
+      if (isBinding && this.context.resolved.compare?.strict === true) this.missed = stored;
     }
     return this.finding;
   }
@@ -73,7 +81,21 @@ export class ReplayCheck {
 
   accept(): void {
     this.changedAt = null;
-    this.isSuspended = false;
+    this.missed = undefined;
+  }
+
+  /**
+   * A member that was down or empty has no digest of its own to miss. If it has the state of a suspended member, and was
+   * not known to be right at that one's digest, it takes that digest, and fails. Its next start is then checked against it.
+   */
+  judgeByOthers({ missed: all = {} }: Verdict): DivergedError | null {
+    const { fold, order, resolved } = this.context;
+    const missed = ofNode(all, resolved.core.id);
+    if (missed === undefined || resolved.compare?.strict !== true) return null;
+    if (Math.max(this.equalAt, this.agreedAt, fold.current.snapshot.index) >= missed.index) return null;
+    order({ type: "remember", digest: missed });
+    this.changedAt = missed.index;
+    return this.refusal([]);
   }
 
   /**

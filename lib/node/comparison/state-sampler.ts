@@ -35,7 +35,7 @@ export class StateSampler {
 
   constructor(
     private readonly context: Context,
-    private readonly standing: () => Pick<CheckAnswer, "isOutvoted" | "isReplayChanged" | "isNew" | "differedThrough">,
+    private readonly standing: () => Omit<CheckAnswer, "index" | "runId" | "migration" | "version" | "page">,
     /** Called at each check whose sample fails for a reason that may last. */
     private readonly onIncomparable: (reason: string) => void,
   ) {}

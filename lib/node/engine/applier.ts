@@ -24,7 +24,7 @@ export class Applier {
   /** The entries of the latest slice. */
   private entries = Entries.NONE;
   /** The readers of the live state, for which the next slice waits. */
-  private readonly holds = new Set<{ readonly released: Promise<void>; readonly onWanted: (() => void) | undefined }>();
+  private readonly holds = new Set<Promise<void>>();
   /** Since when a slice waits for the promise of `apply`, or for a hold; Infinity if none does. */
   runningSince = Infinity;
   /** Called with each slice that the state machine applies asynchronously. */
@@ -61,10 +61,10 @@ export class Applier {
     while (this.busy !== null) await this.busy;
   }
 
-  /** Keeps the state as it is until the returned function is called. `onWanted` tells that a change waits. */
-  hold(onWanted?: () => void): () => void {
+  /** Keeps the state as it is until the returned function is called. */
+  hold(): () => void {
     let release = (): void => undefined;
-    const hold = { released: new Promise<void>((resolve) => (release = resolve)), onWanted };
+    const hold = new Promise<void>((resolve) => (release = resolve));
     this.holds.add(hold);
     return () => {
       this.holds.delete(hold);
@@ -74,10 +74,7 @@ export class Applier {
 
   /** Resolves when the state may change. */
   async whenReleased(): Promise<void> {
-    for (const { onWanted, released } of this.holds) {
-      onWanted?.();
-      await released;
-    }
+    for (const hold of this.holds) await hold;
   }
 
   apply(effect: ApplyEffect): void {
@@ -168,6 +165,7 @@ export class Applier {
     const blockedMs = clock.now() - startedAt;
     const finish = (values: readonly unknown[], applyMs: number): void => {
       this.runningSince = Infinity;
+      this.node.watch.latestChange = null;
       if (count > 0) this.slices.measure(count, APPLY_RUNS in stateMachine ? stateMachine.blockedMs : blockedMs);
       this.onApplied({ entries, results: alignResults(entries, count, values) }, applyMs);
       if (this.stop !== null) this.reach(this.stop, entries);

@@ -42,7 +42,10 @@ export class CallWatch {
   during<T>(method: string, result: T, work: Work = { method, waitedMs: new Map() }): T {
     if (!isPromise(result)) return result;
     if (method === "reset" || method === "restore") this.latestChange = { method, result };
-    const end = (): void => void this.pending.delete(work);
+    const end = (): void => {
+      this.pending.delete(work);
+      if (this.latestChange?.result === result) this.latestChange = null;
+    };
     this.pending.add(work);
     result.then(end, end);
     this.planLook();

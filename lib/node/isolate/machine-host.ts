@@ -102,6 +102,7 @@ export class MachineHost {
       const results = machine.apply(entries);
       const blockedMs = clock.now() - startedAt;
       const finish = (values: readonly unknown[]): void => {
+        this.latestChange = null;
         this.postApplied(Number.isInteger(values.length) ? values.length : 0, blockedMs); // a generator has no length
         if (last === undefined || values.length !== count) return; // a wrong count makes the node fail
         this.appliedIndex = last.index;
@@ -161,6 +162,7 @@ export class MachineHost {
     const begin = async (): Promise<void> => {
       if (operation === "reset") await machine.reset();
       else await restoring(machine.restore(paced(streams.receive(request), clock, paceBytesOf(machine))));
+      this.latestChange = null;
     };
     const result = begin();
     this.latestChange = { method: operation, result };

@@ -1,5 +1,5 @@
 import { createHash, randomUUID } from "node:crypto";
-import { createReadStream } from "node:fs";
+import { createReadStream, existsSync } from "node:fs";
 import { type FileHandle, open, readlink, realpath, rename, rm, stat } from "node:fs/promises";
 import { dirname, resolve as resolvePath } from "node:path";
 import { buffer } from "node:stream/consumers";
@@ -60,9 +60,10 @@ interface Header {
  * `timeoutMs` and `signal` apply to the whole call. Without `timeoutMs`, writing the file may take any time.
  *
  * A backup works on a full disk too. With your own state machine, two calls of `snapshot()` for the same state must then
- * give equally long results. Without `copiesState`, a write ends such a backup if the state has more than 64 MiB.
+ * give equally long results. Without `copiesState`, writes wait for such a backup if the state has more than 64 MiB.
  *
  * @throws the errors of `node.exportSnapshot()`.
+ * @throws {DivergedError} on an outvoted or suspended member, unless the consistency is `stale` and the file is new.
  * @throws {TimeoutError} after `timeoutMs`.
  * @throws the signal's reason if the signal aborts.
  * @throws {StorageError} if the file can't be written, or is a pipe or a device.
@@ -78,6 +79,8 @@ export async function saveBackup(
   const timeoutMs = readTimeoutOf(options, Infinity);
   const { signal } = options;
   signal?.throwIfAborted();
+  const refusal = internals.refusal?.() ?? null;
+  if (refusal !== null && existsSync(path)) throw refusal; // a wrong state must not replace a good backup
   const limit = new AbortController();
   const stopListening = listen(signal, () => limit.abort(signal?.reason));
   const timeOut = (): void => limit.abort(new TimeoutError("saveBackup", timeoutMs));

@@ -1,3 +1,5 @@
+import { tmpdir } from "node:os";
+import { saveBackup } from "rxraft/recovery";
 import { TimerTable } from "../../../lib/store/coordination/timer-table.js";
 import { Contexts, TIMER_BYTES } from "../../../lib/store/context.js";
 import { DivergedError, type ReadOptions, type ReducerContext, whileHolding, whileLeader } from "rxraft";
@@ -86,6 +88,10 @@ describe("a backup", () => {
     for (const id of ["a", "b"]) await backUp(cluster, id);
     await expect(backUp(cluster, "c")).rejects.toThrow(DivergedError);
     await expect(backUp(cluster, "c")).rejects.toThrow("consistency=stale");
+    await expect(backUp(cluster, "c", { consistency: "stale", maxStalenessMs: 1_000 })).rejects.toThrow(DivergedError);
+    // Any path that exists will do, because nothing is written.
+    const replacing = saveBackup(cluster.store("c"), tmpdir(), { consistency: "stale" });
+    await expect(replacing).rejects.toThrow(DivergedError);
     await backUp(cluster, "c", { consistency: "stale" });
     await cluster.settle(100);
     expect(cluster.eventsOf("BackupInDoubt").map(({ nodeId }) => nodeId)).toEqual(["c"]);

@@ -236,10 +236,11 @@ describe("by default", () => {
       expect(store.metrics.value.unfitReason).toBe("outvoted");
       await expect(cluster.run(store.dispatch(ANN))).rejects.toThrow(DivergedError);
       await expect(cluster.run(store.read({ consistency: "stale" }))).rejects.toThrow("a majority has another state");
+      expect(() => store.state.value as unknown).toThrow(DivergedError);
     };
     await expectRefusals();
     await cluster.dispatch(ANN);
-    await cluster.until(() => (cluster.store("c").state.value as Shop).total === 2);
+    await cluster.until(() => (cluster.states[2] as Shop).total === 2);
 
     cluster.network.partition(["c"], ["a", "b"]);
     await cluster.start("c", WRONG);

@@ -1,3 +1,4 @@
+import { firstValueFrom } from "rxjs";
 import { DivergedError, whileLeader } from "rxraft";
 import { NO_NOTE, noteText, parseNote } from "../../../lib/node/engine/comparison/note.js";
 import { MemoryDisk, MemoryStorage } from "../../../lib/node/storage/memory.js";
@@ -91,10 +92,28 @@ describe("an edited reducer in a cluster", () => {
     expect(await cluster.run(cluster.store("a").read())).toEqual({ ...BOOKED, d3: "cat" });
   });
 
+  it("stops no right member whose state becomes that of a suspended one", async () => {
+    const latest = (factor: number): Program => ({ initial: 0, reducer: (_: number, n: number) => factor * n });
+    const cluster = await RolloutCluster.started(latest(1));
+    await cluster.dispatch(5);
+    await cluster.settle();
+    await cluster.stop("b");
+    await cluster.start("a", latest(2));
+    await cluster.settle();
+    for (const isRestarted of [false, true]) {
+      if (isRestarted) await cluster.start("c", latest(1));
+      await cluster.run(cluster.store("c").dispatch(0, { timeoutMs: 30_000 }));
+      await cluster.settle();
+      expect(await cluster.run(cluster.store("c").read())).toBe(0);
+    }
+  });
+
   it("is suspected of a member whose `comparable` was edited, unless `version` is raised", async () => {
     const cluster = await booked(undefined, { ...limit(1), comparable: (desks: unknown) => ({ data: desks }) });
     const edited = { ...limit(1), comparable: (desks: unknown) => ({ data: [desks] }) };
-    await expect(cluster.start("a", edited)).rejects.toThrow("If only `comparable` was edited, raise `version`");
+    await expect(cluster.start("a", edited)).rejects.toThrow(
+      "If only `comparable` or `stateCodec` was edited, raise `version`",
+    );
     await cluster.rollOut({ ...edited, version: 1, versionOf: () => 0 });
     expect(cluster.states).toEqual(Array(3).fill(BOOKED));
   });
@@ -118,9 +137,25 @@ describe("an edited reducer in a cluster", () => {
           await expect(cluster.run(store.read())).rejects.toThrow(DivergedError);
           await expect(cluster.run(store.dispatch(["cat", "d3"]))).rejects.toThrow(/old code.*strict: false/);
           expect(() => store.state.value as unknown).toThrow(DivergedError);
+          await expect(cluster.run(firstValueFrom(store.actions({ from: 1 })))).rejects.toThrow(DivergedError);
           expect(seen).not.toHaveBeenCalled();
         }
       }
+    });
+
+    it.each(["was down", "is empty"])("stops a member that %s, once it has the same wrong state", async (kind) => {
+      const cluster = await RolloutCluster.started(limit(1));
+      await cluster.stop("c");
+      await cluster.settle();
+      for (const each of BOOKINGS) await Promise.allSettled([cluster.dispatch(each)]);
+      await cluster.settle();
+      if (kind === "is empty") cluster.disks.set("c", new MemoryDisk());
+      await restartAll(cluster, limit(2));
+      expect(cluster.store("c").metrics.value.fatalError).toContain("has led to another state");
+      await cluster.start("c", limit(2));
+      await expect(cluster.run(cluster.store("c").read({ consistency: "stale" }))).rejects.toThrow(DivergedError);
+      await restartAll(cluster, limit(1));
+      expect(await readAll(cluster)).toEqual(Array(3).fill(BOOKED));
     });
 
     it("takes no snapshot, even if its policy wants one, so the next start is refused too", async () => {

@@ -115,13 +115,20 @@ describe("a path that only some members ignore", () => {
     await cluster.lead("a");
     await cluster.dispatch({ cents: 5 });
     await cluster.settle();
-    expect(cluster.comparisonOf("a")?.outvoted).toEqual(["c"]);
+    expect(cluster.comparisonOf("a")?.outvoted).toEqual([]);
     expect(await cluster.run(sumsIn(cluster))).toEqual([5, 5, 5]);
   });
 
-  it("doesn't excuse a difference at another path", async () => {
-    const dice = new Dice(1, "ignore");
-    const cluster = await RolloutCluster.started(release(dice, {}), { c: release(dice, { ignores: true, limit: 1 }) });
+  it("doesn't hide a difference at a later path", async () => {
+    const adding = (factor: number, ignore: string[]): Program => ({
+      initial: { cache: 0, sum: 0 },
+      reducer: ({ sum }: { sum: number }, { cents }: { cents: number }) => ({
+        cache: factor,
+        sum: sum + factor * cents,
+      }),
+      node: { compare: { ignore } },
+    });
+    const cluster = await RolloutCluster.started(adding(1, []), { c: adding(2, ["state.cache"]) });
     await cluster.lead("a");
     await cluster.dispatch({ cents: 5 });
     await cluster.settle();

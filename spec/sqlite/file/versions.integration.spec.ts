@@ -1,6 +1,7 @@
 import Database from "better-sqlite3";
 import { firstValueFrom } from "rxjs";
 import { decodeFacts } from "../../../lib/base/member-facts.js";
+import { channelOf } from "../../../lib/base/side-channels.js";
 import { ConfigError, DivergedError, TimeoutError } from "../../../lib/index.js";
 import { type Sql, type TransactionContext, TransactionRefusedError } from "../../../lib/open/sqlite/index.js";
 import { requireCoordinationService } from "../../../lib/store/coordination/coordination-service.js";
@@ -50,7 +51,12 @@ describeWithSqlite("members with different versions of SQLite", () => {
     version = "3.2";
     const a = await members.restart("a");
     await members.advance(1_000);
+    // A member that has learnt of the difference first would not acknowledge the write.
+    members.network.intercept((_from, _to, message) =>
+      message.type === "forwardRequest" && channelOf(message) === "comparison" ? { delayMs: 1_000 } : "deliver",
+    );
     await a.run("execute", "INSERT INTO notes (text) SELECT 'paid' WHERE upper() = '3.2'");
+    members.network.intercept(() => "deliver");
     await members.advance(10_000);
     const differences = warnings.filter((warning) => warning.startsWith("RXRAFT_STATES_DIFFER"));
     expect(differences).toContainEqual(expect.stringContaining("The acknowledged rows are on a;"));

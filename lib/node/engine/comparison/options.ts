@@ -11,12 +11,12 @@ export interface CompareOptions {
    * before its restart. With false, it goes on serving, and only reports that.
    */
   readonly strict: boolean;
-  /** Paths whose values may differ, such as `state.users.*.seenAt`. The list of the leader counts. */
+  /** Paths whose values may differ, such as `state.users.*.seenAt`. The lists of all members count. */
   readonly ignore: readonly string[];
 }
 
 /** The list travels with each check. */
-const MAX_IGNORED = 100;
+export const MAX_IGNORED = 100;
 const MAX_PATH_LENGTH = 200;
 
 /** Checks the option `compare`, and fills in its defaults. Returns null if the node compares nothing. */

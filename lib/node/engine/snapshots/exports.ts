@@ -13,8 +13,7 @@ import type { Repairs } from "./repairs.js";
 
 const MAX_UNREAD_MS = 60_000;
 const MAX_BUFFERED_BYTES = 64 << 20;
-const UNREAD = `nobody has read it for ${MAX_UNREAD_MS} ms; export again, and read without long pauses`;
-const OVERTAKEN = "the state has to change, and the machine lacks `copiesState`; export again while nobody writes";
+const UNREAD = `the export comes straight from the state machine, and was ended because nobody has read it for ${MAX_UNREAD_MS} ms; export again, and read without long pauses`;
 
 /** An export is read in steps of plain data, so that it works alike within a thread and between two. */
 export type ExportStep = { readonly action: "open" } | { readonly action: "read" | "close"; readonly id: number };
@@ -120,8 +119,8 @@ export class SnapshotExports {
   }
 
   /**
-   * The length must be known first. So the state is encoded twice, which takes no memory, unlike a copy. But a live state
-   * can't wait for a slow reader: a small one is buffered, and the export of a large one ends when an entry is due.
+   * The length must be known first. So the state is encoded twice, which takes no memory, unlike a copy. A live state is
+   * buffered if it is small, because entries must wait while it is read.
    */
   private fromMemory(): Promise<ExportedSnapshot> {
     const { stateMachine, clock } = this.node;
@@ -152,34 +151,34 @@ export class SnapshotExports {
   }
 
   /**
-   * Closes a snapshot that nobody reads any more, and a live one that holds up an entry. While a copy of a database is open,
+   * Closes a snapshot that nobody reads any more, because a live one holds up all entries. While a copy of a database is open,
    * no peer can get one, and the database keeps its old state besides the new one, on a disk that is short of space.
    */
   private whileRead(chunks: Chunks, isLive: boolean): AsyncIterable<Uint8Array> {
     const { clock } = this.node;
     let readAt = clock.now();
-    let problem = null as string | null;
-    const end = (reason: string): void => {
-      if (problem === null) closeChunks(chunks).then(release, release); // the reader gets an error either way
-      problem ??= `the export comes straight from the state machine, and was ended because ${reason}`;
+    let isOver = false as boolean;
+    const release = isLive ? this.applier.hold() : () => undefined;
+    const end = (): void => {
+      if (!isOver) closeChunks(chunks).then(release, release); // the reader gets an error either way
+      isOver = true;
     };
-    const release = isLive ? this.applier.hold(() => end(OVERTAKEN)) : () => undefined;
     const leftMs = (): number => readAt + MAX_UNREAD_MS - clock.now();
     const watch = async (): Promise<void> => {
-      while (problem === null && leftMs() > 0) await this.keeper.waits.pause(leftMs());
-      end(UNREAD);
+      while (!isOver && leftMs() > 0) await this.keeper.waits.pause(leftMs());
+      end();
     };
     watch().catch(() => undefined); // the node has ended, and its reader gets an error
     return (async function* () {
       try {
         for await (const chunk of chunks) {
-          if (problem !== null) break;
+          if (isOver) break;
           readAt = clock.now();
           yield chunk;
         }
-        if (problem !== null) throw new StorageError("exportSnapshot", problem);
+        if (isOver) throw new StorageError("exportSnapshot", UNREAD);
       } finally {
-        end(UNREAD); // releases the hold
+        end();
       }
     })();
   }

@@ -257,7 +257,7 @@ export class Application {
     this.#ownCount = Math.max(this.#ownCount, user === "" ? value.all : value.ofUser);
     // A remote store does not fail a call whose action has taken effect, even if the view is late.
     const isCutShort = host.clock.now() >= deadline || signal?.aborted === true || this.#isStopped;
-    if (!hasState || (isRemote && isCutShort)) return;
+    if (!hasState || (isRemote && isCutShort) || this.parts.node?.isBarred() === true) return;
     must(
       store.state.value.count >= (user === "" ? value.all : value.ofUser),
       "a resolved dispatch is in the state",

@@ -3,6 +3,7 @@ import { map } from "rxjs";
 import type { Committed } from "../../../base/ports.js";
 import { requireCoordinationService } from "../../../store/coordination/coordination-service.js";
 import type { LogIndex, NodeId } from "../../../core/entry.js";
+import { ownInternalsOf } from "../../../events/internals.js";
 import { isBarred } from "../../../events/verdict.js";
 import { DEFAULT_LIMITS } from "../../../node/engine/options.js";
 import { DEFAULT_SERVICE_LIMITS, type ServedStore, StoreService } from "../../../remote/member/service.js";
@@ -237,7 +238,10 @@ export class Stores {
       isRemote: false,
       latestBatch: () => machine.latestBatch,
       version,
-      node: { id: run.server.id, isBarred: () => isBarred(node.metrics.value) },
+      node: {
+        id: run.server.id,
+        isBarred: () => ownInternalsOf(node).refusal() !== null || isBarred(node.metrics.value),
+      },
     });
     this.#members.set(run, { run, store, service, application });
     this.pipes?.runOn({ name: run.id, store, clock: run.clock });

@@ -226,25 +226,34 @@ describe.each(WAYS)("%j", (way) => {
   });
 });
 
-longButFirst(test.each)(WAYS)("such an export of over 64 MiB works, unless a write ends it: %j", async (way) => {
-  const { cluster, member } = await soleMember(way);
-  await using _ = cluster;
-  member.machine.padding = new Array<Uint8Array>(64).fill(new Uint8Array(1 << 20));
-  const lengthOf = async ({ chunks }: ExportedSnapshot): Promise<number> => {
-    let length = 0;
-    for await (const chunk of chunks) length += chunk.length;
-    return length;
-  };
-  const quiet = await cluster.result(cluster.exportFromMachine(member));
-  expect(await cluster.result(lengthOf(quiet))).toBe(quiet.meta.bytes);
+longButFirst(test.each)(WAYS)(
+  "such an export of over 64 MiB holds up writes until it is read, or given up: %j",
+  async (way) => {
+    const { cluster, member } = await soleMember(way);
+    await using _ = cluster;
+    member.machine.padding = new Array<Uint8Array>(64).fill(new Uint8Array(1 << 20));
+    const lengthOf = async ({ chunks }: ExportedSnapshot): Promise<number> => {
+      let length = 0;
+      for await (const chunk of chunks) length += chunk.length;
+      return length;
+    };
+    const read = await cluster.result(cluster.exportFromMachine(member));
+    const written = cluster.sleep(1).then(() => cluster.write(member, 2));
+    const outcome = outcomeOf(written);
+    await cluster.clock.advance(100);
+    expect(outcome.state).toBe("pending");
+    expect(await cluster.result(lengthOf(read))).toBe(read.meta.bytes);
+    await cluster.result(written);
 
-  const unread = await cluster.result(cluster.exportFromMachine(member));
-  await cluster.result(cluster.sleep(1).then(() => cluster.write(member, 1)));
-  const reading = cluster.result(lengthOf(unread));
-  await expect(reading).rejects.toThrow(StorageError);
-  await expect(reading).rejects.toThrow(/lacks `copiesState`; export again while nobody writes/);
-  expect(member.machine.overlaps).toEqual([]);
-});
+    const unread = await cluster.result(cluster.exportFromMachine(member));
+    await cluster.clock.advance(60_000);
+    await cluster.result(cluster.write(member, 1));
+    const reading = cluster.result(lengthOf(unread));
+    await expect(reading).rejects.toThrow(StorageError);
+    await expect(reading).rejects.toThrow(/nobody has read it for 60000 ms/);
+    expect(member.machine.overlaps).toEqual([]);
+  },
+);
 
 test("a node stops without applying the commands that wait for a snapshot", async () => {
   const { cluster, member } = await soleMember(defined(WAYS[0]));
