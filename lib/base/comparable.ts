@@ -13,8 +13,11 @@ export type Comparable = (from?: unknown) => Page;
 export interface TimerDigests {
   /** Hashes their actions like a state, so the order of keys and `undefined` fields don't count. */
   readonly byValue: string;
-  /** Hashes the encoded actions, as the members and the stored digests of rxraft 0.8.0 do. */
-  readonly byBytes: string;
+  /**
+   * Hashes the encoded actions, as the members and the stored digests of rxraft 0.8.0 do. It walks all timers as they are
+   * during the call. Undefined if it would give `byValue`.
+   */
+  readonly byBytes: (() => string) | undefined;
 }
 
 /** A page whose data never changes, so that it needs no copy, however large it is. */

@@ -14,8 +14,9 @@ import type { RaftState } from "./state.js";
 const LABEL = "rxraft/restored";
 
 /** The members for which a new history waits; empty once it takes writes. `hasJoined` is asked only of learners. */
-export function awaitedMembers(configuration: Configuration, hasJoined?: (id: NodeId) => boolean): NodeId[] {
-  const restored = configuration.learners.length === 0 ? [] : labelledIn(configuration);
+export function awaitedMembers(configuration: Configuration, hasJoined?: (id: NodeId) => boolean): readonly NodeId[] {
+  if (configuration.learners.length === 0) return configuration.learners; // asked in each turn, so it allocates nothing
+  const restored = labelledIn(configuration);
   const missing = restored.filter((id) => configuration.learners.includes(id) && hasJoined?.(id) !== true);
   return restored.length - missing.length < majorityOf(restored.length) ? missing : [];
 }

@@ -170,10 +170,10 @@ export class ComparisonLeader {
     this.known = { ...this.known, comparison: pass.verdict(true) };
     const heard = { index: pass.index, members: pass.heard };
     const tickets = Object.fromEntries(this.serving);
-    const { differedThrough, isByValue, majority, missed, versions } = pass;
+    const { differedThrough, majority, missed, versions } = pass;
     const { confirmed, strays, successors } = pass.newcomers;
     this.strays = new Map(strays.map((id) => [id, this.strays.get(id) ?? -Infinity]));
-    const findings = { heard, majority, isByValue, differedThrough, confirmed, strays, missed, versions };
+    const findings = { heard, majority, differedThrough, confirmed, strays, missed, versions };
     this.inquiry.announce(pass.members, { ...this.known, ...findings, tickets, values });
     const successor = successors.find((id) => fold.current.membership.effective.voters.includes(id));
     if (successor !== undefined) order({ type: "handOver", to: successor });
@@ -189,8 +189,8 @@ export class ComparisonLeader {
   /** Tells the members of a finding that should not wait for the end of a pass. */
   private announce(pass: Pass, comparison = pass.verdict(false)): void {
     const heard = { index: 0, members: [] };
-    const findings = { comparison, heard, majority: [], isByValue: pass.isByValue };
-    this.inquiry.announce(pass.members, { ...findings, tickets: {}, values: {}, delay: this.known.delay });
+    const { delay } = this.known;
+    this.inquiry.announce(pass.members, { comparison, heard, majority: [], tickets: {}, values: {}, delay });
   }
 
   private async letMigratorAct(pass: Pass): Promise<void> {

@@ -50,6 +50,8 @@ export class Inquiry {
   /** For each request since the last `takeWorkMs`, the work of its slowest member. */
   private workMs = 0;
   private slowestMs = 0;
+  /** False while a member of rxraft 0.8.0 answers, which knows only the digest by bytes. */
+  private isByValue = true;
   private ignored = new Map<NodeId, CheckAnswer["ignore"]>();
   private lastId = 0;
   private open: OpenRequest | null = null;
@@ -71,9 +73,12 @@ export class Inquiry {
     // A path that one member ignores must not stop it while the others still wait for that list.
     const lists = [resolved.compare?.ignore, ...members.map((id) => this.ignored.get(id))];
     const ignore = [...new Set(lists.flatMap((list) => list ?? []))].slice(0, MAX_IGNORED);
-    const answers = await this.ask(members, { type: "check", from, ignore, trial }, retries);
+    const { isByValue } = this;
+    const answers = await this.ask(members, { type: "check", from, ignore, trial, isByValue }, retries);
     this.ignored = new Map(members.map((id) => [id, answers.get(id)?.ignore ?? this.ignored.get(id)]));
     const pages = [...answers].flatMap(([id, { page }]) => (page.kind === "digest" ? [{ id, ...page }] : []));
+    this.isByValue = pages.every(({ byValue }) => byValue !== undefined);
+    if (isByValue && !this.isByValue) return this.check(members, from, trial, retries);
     const reference = pages.find(({ id }) => id === resolved.core.id) ?? pages[0];
     const groups = new Map<string, NodeId[]>();
     for (const { id, digest, scope } of pages) {
@@ -106,8 +111,9 @@ export class Inquiry {
     return hasLasted;
   }
 
-  announce(members: readonly NodeId[], verdict: Verdict): void {
+  announce(members: readonly NodeId[], findings: Verdict): void {
     const { codec, order } = this.context;
+    const verdict = { ...findings, isByValue: this.isByValue };
     const payload = codec.encode({ type: "verdict", term: this.term, id: (this.lastId += 1), verdict });
     order({ type: "send", to: members, payload });
   }

@@ -23,6 +23,8 @@ export type Request =
       readonly from: unknown;
       readonly ignore: readonly string[];
       readonly trial: number | null;
+      /** True if no member needs the timers' digest by bytes. */
+      readonly isByValue?: boolean;
     }
   /** Goes down to the child at `enter`, if that is given. Then sums up the children from `low` to `high` in a few parts. */
   | { readonly type: "survey"; readonly enter: number | null; readonly low: number; readonly high: number }
@@ -51,10 +53,11 @@ export interface CheckAnswer {
   readonly ignore?: readonly string[] | undefined;
   readonly missed?: SharedDigest | undefined;
   readonly page:
-    /** Only digests of the same `scope` can be compared. `digest` is `byBytes`; rxraft 0.8.0 sends no `byValue`. */
+    /** Only digests of the same `scope` can be compared. `digest` is by bytes unless the check says otherwise. */
     | {
         readonly kind: "digest";
         readonly digest: string;
+        /** rxraft 0.8.0 sends none. */
         readonly byValue?: string;
         readonly scope: string;
         readonly next: unknown;
@@ -174,7 +177,7 @@ const isVerdict = shape({
 });
 
 const MESSAGES: Readonly<Record<Message["type"], Check>> = {
-  check: shape({ ...NUMBERED, ignore: listOf(isIgnorable), trial: orNull(isCount) }),
+  check: shape({ ...NUMBERED, ignore: listOf(isIgnorable), trial: orNull(isCount), isByValue: optional(isFlag) }),
   survey: shape({ ...NUMBERED, enter: orNull(isCount), low: isCount, high: isCount }),
   show: shape(NUMBERED),
   verdict: shape({ ...NUMBERED, verdict: isVerdict }),

@@ -112,11 +112,6 @@ export class Pass {
     return Math.max((this.difference ?? this.before.difference) === null ? 0 : this.index, ...known);
   }
 
-  /** See `Verdict.isByValue`. */
-  get isByValue(): boolean {
-    return [...this.answers.values()].every(({ page }) => page.kind !== "digest" || page.byValue !== undefined);
-  }
-
   get versions(): Record<NodeId, number> {
     return Object.fromEntries([...this.answers].map(([id, { version }]) => [id, version]));
   }

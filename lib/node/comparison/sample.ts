@@ -1,4 +1,4 @@
-import { type Comparable, type Page, StablePage, type TimerDigests } from "../../base/comparable.js";
+import { type Comparable, type Page, StablePage } from "../../base/comparable.js";
 import { isPromise } from "../../base/ports.js";
 import { Digest, type DigestCache, digestOf } from "../../base/codec/digest.js";
 import { msgpackCodec } from "../../base/codec/index.js";
@@ -21,8 +21,10 @@ export class Sample {
   /** Undefined on the last page. */
   readonly next: unknown;
   readonly isOfAnyVersion: boolean;
+  /** Call it before the state machine goes on. See `TimerDigests`. */
+  readonly timersByBytes: (() => string) | undefined;
   private readonly hash: Digest;
-  private readonly timers: TimerDigests | undefined;
+  private readonly timers: string | undefined;
   /** The digest without the timers. */
   private ofState = "";
   private pauseAt = STEP_WORK;
@@ -36,7 +38,8 @@ export class Sample {
     const page = stablePage(comparable(from));
     this.next = page.next ?? undefined;
     this.isOfAnyVersion = page.isOfAnyVersion;
-    this.timers = page.timers;
+    this.timers = page.timers?.byValue;
+    this.timersByBytes = page.timers?.byBytes;
     this.hash = new Digest(cache);
     this.place = { value: page.data, ignored };
   }
@@ -51,13 +54,16 @@ export class Sample {
     return this.hash.text;
   }
 
-  /** Call it first. Gives the digest of the page with each hash of its timers. Both cover where the next page begins. */
-  *digest(): Steps<TimerDigests> {
+  /** Call it first. It also covers where the next page begins. */
+  *digest(): Steps<string> {
     yield* this.hashOf(this.place.value, this.place.ignored);
     this.ofState = this.next === undefined ? this.hash.text : digestOf([this.hash.text, this.next]).text;
-    const withTimers = (timers: string | undefined): string =>
-      timers === undefined ? this.ofState : digestOf({ state: this.ofState, timers }).text;
-    return { byValue: withTimers(this.timers?.byValue), byBytes: withTimers(this.timers?.byBytes) };
+    return this.digestWith(this.timers);
+  }
+
+  /** Call it after `digest`. */
+  digestWith(timers: string | undefined): string {
+    return timers === undefined ? this.ofState : digestOf({ state: this.ofState, timers }).text;
   }
 
   *survey({ enter, low, high }: Extract<Request, { type: "survey" }>): Steps<Survey> {

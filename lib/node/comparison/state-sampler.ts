@@ -1,9 +1,9 @@
 import { type Comparable, NotYetComparable } from "../../base/comparable.js";
 import { messageOf } from "../../base/errors.js";
-import type { DigestCache } from "../../base/codec/digest.js";
+import { type DigestCache, digestOf } from "../../base/codec/digest.js";
 import { parsePattern } from "../../base/codec/path.js";
 import type { LogIndex, NodeId } from "../../core/entry.js";
-import { type OwnDigest, ownDigestOf } from "../engine/comparison/note.js";
+import type { OwnDigest } from "../engine/comparison/note.js";
 import type { Context } from "./context.js";
 import { type CheckAnswer, type Numbered, type Request, shortened } from "./messages.js";
 import { Sample, type Steps } from "./sample.js";
@@ -116,7 +116,7 @@ export class StateSampler {
   /** Takes the sample at once. Resolves with null if it is dropped before its digest is known. */
   private async takeSample(
     comparable: Comparable,
-    { from, ignore }: { readonly from: unknown; readonly ignore: readonly string[] },
+    { from, ignore, isByValue }: Pick<Request & { type: "check" }, "from" | "ignore" | "isByValue">,
     index: LogIndex,
     effort: Effort,
     onIncomparable?: (reason: string) => void,
@@ -127,11 +127,12 @@ export class StateSampler {
       const ignored = ignore.map((path) => parsePattern(path) ?? []);
       const sample = (this.sample = new Sample(comparable, from, ignored, this.cache));
       const { next, isOfAnyVersion } = sample;
+      const timersByBytes = isByValue === true ? undefined : sample.timersByBytes?.();
       effort.workMs += clock.now() - startedAt;
       if (codec.encode({ type: "answer", term: 0, id: 0, answer: next, workMs: 0 }).length > MAX_NEXT_BYTES)
         throw new RangeError(`comparable() returned a \`next\` of more than ${MAX_NEXT_BYTES} bytes`);
-      const digests = await this.work(sample, sample.digest(), effort);
-      if (digests === null) return null;
+      const byValue = await this.work(sample, sample.digest(), effort);
+      if (byValue === null) return null;
       const { ofData } = sample;
       this.repeats = {
         ofData,
@@ -142,10 +143,15 @@ export class StateSampler {
           `comparable() returned ${MAX_REPEATS} equal pages in a row; its last page must have no \`next\``,
         );
       const scope = isOfAnyVersion ? "" : `version ${migrator?.pageVersion ?? resolved.core.versions?.machine ?? 0}`;
-      const { byValue, byBytes } = digests;
+      const digest = timersByBytes === undefined ? byValue : sample.digestWith(timersByBytes);
+      const ofBytes = digestOf([scope, ignore.toSorted()]).text;
+      const ofValues = digestOf([ofBytes, "timers by value"]).text;
+      // With timers, it is stored under rules that rxraft 0.8.0 doesn't know, so that a rollback doesn't misread it.
+      const rules = sample.timersByBytes === undefined ? ofBytes : ofValues;
+      const byRules = { [ofValues]: byValue, [ofBytes]: digest };
       if (from === undefined && next === undefined)
-        this.digest = ownDigestOf(index, digests, [scope, ignore.toSorted()]);
-      return { kind: "digest", digest: byBytes, byValue, scope, next };
+        this.digest = { index, digest: byValue, rules, isBinding: true, byRules };
+      return { kind: "digest", digest, byValue, scope, next };
     } catch (error) {
       effort.workMs = Math.max(effort.workMs, Math.min(clock.now() - startedAt, BUSY_NOTICE_MS));
       const reason = shortened(messageOf(error));

@@ -57,11 +57,9 @@ export interface WillOwner {
   readonly isRenewing: boolean;
 }
 
-/** A timer with its hashes and its place in the queue. `order` rises with each timer that is set. */
+/** A timer with its hash and its place in the queue. `order` rises with each timer that is set. */
 interface Row extends Hash, Queued<Row> {
   readonly timer: Timer;
-  /** See `TimerDigests`. The row's own `high` and `low` are the hash by value. */
-  readonly byBytes: Hash;
 }
 
 type Replaced = readonly [name: string, row: Row | undefined];
@@ -115,7 +113,7 @@ export class TimerTable implements Timers {
   /** The wills by the id of their client. */
   private readonly wills = new Map<LogIndex, Set<Row>>();
   private readonly bytes: UserCounts;
-  private readonly sums = { byValue: { high: 0, low: 0 }, byBytes: { high: 0, low: 0 } };
+  private readonly sum = { high: 0, low: 0 };
   private readonly actionCodec = defaultCommandCodec();
   private nextOrder = 0;
   /** What the running `attempt` has replaced; null outside of one. */
@@ -145,13 +143,17 @@ export class TimerTable implements Timers {
 
   /** Undefined if there are no timers. */
   get digests(): TimerDigests | undefined {
-    const { byValue, byBytes } = this.sums;
-    return this.rows.size === 0 ? undefined : { byValue: textOf(byValue), byBytes: textOf(byBytes) };
+    const byBytes = (): string => {
+      const sum = { high: 0, low: 0 };
+      for (const { timer } of this.rows.values()) addTo(sum, hashOf(timer, timer.payload), 1);
+      return textOf(sum);
+    };
+    return this.rows.size === 0 ? undefined : { byValue: textOf(this.sum), byBytes };
   }
 
   /** The `byValue` of the timers after these edits. */
   digestAfter(edits: readonly TimerEdit[]): string {
-    const sum = { ...this.sums.byValue };
+    const sum = { ...this.sum };
     for (const [name, payload] of edits) {
       const row = this.rows.get(name) as Row;
       addTo(sum, row, -1);
@@ -272,14 +274,8 @@ export class TimerTable implements Timers {
   }
 
   private rowOf(timer: Timer, order = this.nextOrder++): Row {
-    const { name, time, user, payload, client } = timer;
-    const hashWith = (action: unknown): Hash => {
-      const { high, low } = digestOf([name, time, user, action, client?.id]);
-      return { high, low };
-    };
-    const byBytes = hashWith(payload);
-    const { high, low } = payload === null ? byBytes : hashWith(this.actionCodec.decode(payload));
-    return { timer, high, low, byBytes, time, order, previous: null, next: null };
+    const { high, low } = hashOf(timer, timer.payload && this.actionCodec.decode(timer.payload));
+    return { timer, high, low, time: timer.time, order, previous: null, next: null };
   }
 
   private put(name: string, row: Row | undefined): void {
@@ -297,7 +293,7 @@ export class TimerTable implements Timers {
     this.rows.set(name, row);
     this.queue.add(row);
     this.bytes.add(user, bytesOf(row.timer));
-    this.addToSum(row, 1);
+    addTo(this.sum, row, 1);
     if (client !== undefined) this.wills.set(client.id, (this.wills.get(client.id) ?? new Set<Row>()).add(row));
   }
 
@@ -306,16 +302,15 @@ export class TimerTable implements Timers {
     const { name, user, client } = row.timer;
     invariant(this.queue.delete(row), () => `the timer ${JSON.stringify(name)} is not in the queue`);
     this.bytes.remove(user, bytesOf(row.timer));
-    this.addToSum(row, -1);
+    addTo(this.sum, row, -1);
     if (client === undefined) return;
     const wills = this.wills.get(client.id);
     if (wills?.delete(row) === true && wills.size === 0) this.wills.delete(client.id);
   }
+}
 
-  private addToSum(row: Row, sign: 1 | -1): void {
-    addTo(this.sums.byValue, row, sign);
-    addTo(this.sums.byBytes, row.byBytes, sign);
-  }
+function hashOf({ name, time, user, client }: Timer, action: unknown): Hash {
+  return digestOf([name, time, user, action, client?.id]);
 }
 
 function addTo(sum: { high: number; low: number }, { high, low }: Hash, sign: 1 | -1): void {

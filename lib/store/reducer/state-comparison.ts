@@ -33,7 +33,7 @@ export function stateComparison<S, A>(
       const { digests } = timers;
       const withPipes = (digest: string | undefined): string => digestOf([digest, journal.comparable]).text;
       const ofTables = journal.hasPipes
-        ? { byValue: withPipes(digests?.byValue), byBytes: withPipes(digests?.byBytes) }
+        ? { byValue: withPipes(digests?.byValue), byBytes: digests && (() => withPipes(digests.byBytes?.())) }
         : digests;
       return pageOf(held.stored().state, evolution.version, from, ofTables);
     },
@@ -45,7 +45,7 @@ export function stateComparison<S, A>(
       const ofTimers =
         edits.length === 0
           ? timers.digests
-          : { byValue: timers.digestAfter(edits), byBytes: digestOf([timers.digests?.byBytes, edits]).text };
+          : { byValue: timers.digestAfter(edits), byBytes: () => digestOf([timers.digests?.byBytes?.(), edits]).text };
       return (from) => pageOf(tried, migration === 0 ? evolution.version : migration, from, ofTimers);
     },
   };

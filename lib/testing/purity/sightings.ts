@@ -72,7 +72,7 @@ export class Sightings<W extends { readonly version: number }> {
     for (const [at, page] of (one.pages ?? []).entries()) {
       const pair = [page, other.pages?.[at]].flatMap((each) => each ?? []);
       const samples = pair.map((each) => new Sample(() => each, undefined, this.ignored, this.#cache));
-      if (new Set(samples.map((sample) => finished(sample.digest()).byValue)).size > 1) return pathIn(samples);
+      if (new Set(samples.map((sample) => finished(sample.digest()))).size > 1) return pathIn(samples);
     }
     return pathText([]);
   }

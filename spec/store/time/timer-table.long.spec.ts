@@ -28,7 +28,7 @@ function limitOf(timers: readonly Timer[], user: string): string | null {
 function digestOf(timers: readonly Timer[]) {
   const table = new TimerTable(CAPACITY);
   table.restore(timers);
-  return table.digests;
+  return table.digests?.byValue;
 }
 
 test("timers fire by their time and then in the order of setting, however they are replaced, refused and undone", () => {
@@ -70,7 +70,7 @@ test("timers fire by their time and then in the order of setting, however they a
       expect(table.nextTime).toBe(model[0]?.time ?? Infinity);
     }
     expect(table.view()).toEqual(model);
-    expect([table.size, table.digests]).toEqual([model.length, digestOf(model)]);
+    expect([table.size, table.digests?.byValue]).toEqual([model.length, digestOf(model)]);
   });
   fc.assert(property, { numRuns: 12, seed: 1 });
   expect(limits).toEqual(new Set([null, "all", "ofUser"]));

@@ -89,7 +89,7 @@ export class Upgrades {
     if (founder !== undefined && messages.some(({ to, message }) => to === founder && message.type === "introduction"))
       this.send(founder, NO_VERSIONS);
     this.reportIfDue(now);
-    this.reportBlocked(now);
+    if (this.blockedSince < Infinity || this.agreed.format < MIN_FORMAT) this.reportBlocked(now);
   }
 
   /** Takes a report, or the leader's answer. Ignores what it can't read: silence raises no version. */

@@ -1,5 +1,3 @@
-import { digestOf } from "../../../base/codec/digest.js";
-import type { TimerDigests } from "../../../base/comparable.js";
 import type { LogIndex } from "../../../core/entry.js";
 
 /** The digest of the whole state at an index, on which a majority has agreed. */
@@ -15,13 +13,6 @@ export interface SharedDigest {
 /** The digest of this member's state. It can be stored, and compared with a stored one of either hash of the timers. */
 export interface OwnDigest extends SharedDigest {
   readonly byRules: Readonly<Record<string, string>>;
-}
-
-/** A state with timers is stored under rules that rxraft 0.8.0 doesn't know, so that a rollback doesn't misread it. */
-export function ownDigestOf(index: LogIndex, { byValue, byBytes }: TimerDigests, basis: readonly unknown[]): OwnDigest {
-  const [ofValues, ofBytes] = [digestOf([...basis, "timers by value"]).text, digestOf(basis).text];
-  const rules = byValue === byBytes ? ofBytes : ofValues;
-  return { index, digest: byValue, rules, isBinding: true, byRules: { [ofValues]: byValue, [ofBytes]: byBytes } };
 }
 
 /** What a node remembers of its checks across a restart. Storage keeps it as text, beside the commit index. */
