@@ -53,7 +53,7 @@ export interface NodeInternals extends FilledInternals {
   readonly whenJudged: () => Promise<void> | null;
   /** See `Comparer.refusal`. */
   readonly refusal: () => DivergedError | null;
-  /** True if the replay has changed. That is known from the start on, and never ends. */
+  /** See `Comparison.isSuspended`. It never ends while the node runs. */
   readonly isSuspended: () => boolean;
 }
 

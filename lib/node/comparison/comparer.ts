@@ -216,8 +216,9 @@ export class Comparer implements Inspector {
     this.latest = { term, id };
     if (message.type === "check" && message.trial === null) this.missedPasses.noteCheck();
     if (message.type !== "verdict") return this.sampler.handle(from, message, index);
+    this.replay.shareSuspension(message.verdict);
     const { isSuspended } = this.replay;
-    const error = isSuspended ? this.replay.judge(message.verdict) : this.replay.judgeByOthers(message.verdict);
+    const error = isSuspended ? this.replay.judge(message.verdict) : null;
     if (error !== null) return this.fail(error);
     this.take(message.verdict);
     if (message.verdict.heard.members.length > 0) {

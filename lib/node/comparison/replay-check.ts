@@ -86,16 +86,16 @@ export class ReplayCheck {
 
   /**
    * A member that was down or empty has no digest of its own to miss. If it has the state of a suspended member, and was
-   * not known to be right at that one's digest, it takes that digest, and fails. Its next start is then checked against it.
+   * not known to be right at that one's digest, it is suspended too. Its next start is checked against that digest.
    */
-  judgeByOthers({ missed: all = {} }: Verdict): DivergedError | null {
+  shareSuspension({ missed: all = {} }: Verdict): void {
     const { fold, order, resolved } = this.context;
     const missed = ofNode(all, resolved.core.id);
-    if (missed === undefined || resolved.compare?.strict !== true) return null;
-    if (Math.max(this.equalAt, this.agreedAt, fold.current.snapshot.index) >= missed.index) return null;
+    if (missed === undefined || this.isSuspended || resolved.compare?.strict !== true) return;
+    if (Math.max(this.equalAt, this.agreedAt, fold.current.snapshot.index) >= missed.index) return;
     order({ type: "remember", digest: missed });
     this.changedAt = missed.index;
-    return this.refusal([]);
+    this.missed = missed;
   }
 
   /**

@@ -143,7 +143,7 @@ describe("an edited reducer in a cluster", () => {
       }
     });
 
-    it.each(["was down", "is empty"])("stops a member that %s, once it has the same wrong state", async (kind) => {
+    it.each(["was down", "is empty"])("suspends a member that %s, once it has the same wrong state", async (kind) => {
       const cluster = await RolloutCluster.started(limit(1));
       await cluster.stop("c");
       await cluster.settle();
@@ -151,8 +151,13 @@ describe("an edited reducer in a cluster", () => {
       await cluster.settle();
       if (kind === "is empty") cluster.disks.set("c", new MemoryDisk());
       await restartAll(cluster, limit(2));
-      expect(cluster.store("c").metrics.value.fatalError).toContain("has led to another state");
+      await expect(cluster.run(cluster.store("c").read())).rejects.toThrow(DivergedError);
+      await expect(cluster.run(cluster.store("c").node.takeSnapshot())).rejects.toThrow(DivergedError);
+      expect(cluster.store("c").metrics.value.unfitReason).toBe("outvoted");
+      cluster.crash("c");
+      cluster.network.partition(["c"], ["a", "b"]);
       await cluster.start("c", limit(2));
+      cluster.network.heal();
       await expect(cluster.run(cluster.store("c").read({ consistency: "stale" }))).rejects.toThrow(DivergedError);
       await restartAll(cluster, limit(1));
       expect(await readAll(cluster)).toEqual(Array(3).fill(BOOKED));

@@ -68,7 +68,6 @@ export class ComparisonLink {
     this.startedAt = node.clock.now();
     this.isEmpty = parts.inspector !== null && node.core.lastIndex === 0;
     const replay = { isReplayChanged: finding !== "unchanged", isSuspended: finding === "contradictory" };
-    if (replay.isSuspended) parts.keeper.suspension = new DivergedError(describeSuspension(node.core.id));
     parts.sources.follow({ ...NO_STANDING, ...replay, isOutvoted: note.isOutvoted });
     this.refuseCallsIfUnfit();
   }
@@ -212,7 +211,7 @@ export class ComparisonLink {
   private follow(standing: Standing): void {
     const differedThrough = Math.max(standing.differedThrough, this.note.differedThrough);
     this.parts.sources.follow({ ...standing, differedThrough });
-    this.remember({ ...this.note, isOutvoted: standing.isOutvoted, differedThrough });
+    this.remember({ ...this.note, isOutvoted: standing.isOutvoted, differedThrough }, standing.isSuspended);
   }
 
   private unbind(): void {
@@ -220,9 +219,9 @@ export class ComparisonLink {
     if (digest?.isBinding === true) this.remember({ ...this.note, digest: { ...digest, isBinding: false } });
   }
 
-  private remember(note: Note): void {
+  private remember(note: Note, isSuspended = false): void {
     const text = noteText(note);
-    if (text === this.noteText) return;
+    if (text === this.noteText && !isSuspended) return; // the note has no field for a suspension
     this.noteText = text;
     this.note = note;
     this.refuseCallsIfUnfit();
@@ -230,7 +229,8 @@ export class ComparisonLink {
   }
 
   private refuseCallsIfUnfit(): void {
-    const { calls, keeper, versionConflict } = this.parts;
+    const { calls, keeper, sources, versionConflict } = this.parts;
+    if (sources.isSuspended) keeper.suspension ??= new DivergedError(describeSuspension(this.node.core.id));
     const isOutvoted = this.trouble === "outvoted";
     const outvoted = isOutvoted ? new DivergedError(describeOutvoted(this.node.core.id, versionConflict())) : null;
     calls.refuseDiverged(keeper.suspension ?? outvoted);
