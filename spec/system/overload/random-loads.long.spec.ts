@@ -13,6 +13,11 @@ async function run(plan: Plan, sheds: boolean) {
   // Both runs get the same jitter. Otherwise it alone decides whether a call at the edge of its limit times out.
   const below = numbers(plan.seed);
   jest.spyOn(Math, "random").mockImplementation(() => below(2 ** 32) / 2 ** 32);
+  jest.spyOn(crypto, "getRandomValues").mockImplementation((array) => {
+    const bytes = new Uint8Array(array.buffer, array.byteOffset, array.byteLength);
+    bytes.set(bytes.map(() => below(256)));
+    return array;
+  });
   await using cluster = await BusyCluster.open(plan.kind, emptyDirectory); // restores the mocks at its end
   if (!sheds) jest.spyOn(Admission.prototype, "admit").mockReturnValue(null);
   const { calls, others, ofDisturbed, hasLocks } = await runPlan(cluster, plan);
