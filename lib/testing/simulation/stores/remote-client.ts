@@ -1,5 +1,6 @@
 import { BehaviorSubject } from "rxjs";
 import { AccessError, TimeoutError, TransportError } from "../../../base/errors.js";
+import { isBarred } from "../../../events/verdict.js";
 import { openRemoteStore } from "../../../remote/client/remote-store.js";
 import { newSecret } from "../../../store/coordination/clock-and-random.js";
 import { type Rights, rightsOf } from "../../../remote/member/rights.js";
@@ -202,7 +203,9 @@ export class RemoteClient {
     };
     const isBuffered = dice.chance(0.15);
     const memberAt = (place: number): ServingMember | null => {
-      const { members } = cluster;
+      // A wrong sole voter may outvote all learners, and so every member that a client knows.
+      const serving = cluster.members.filter(({ run }) => run === null || !isBarred(run.node.metrics.value));
+      const members = serving.length > 0 && cluster.members.length - serving.length >= 3 ? serving : cluster.members;
       return stores.servingMemberOf(members[place % members.length]?.run ?? null);
     };
     if (dice.chance(0.3))
