@@ -221,7 +221,8 @@ export class Comparer implements Inspector {
     const error = isSuspended ? this.replay.judge(message.verdict) : null;
     if (error !== null) return this.fail(error);
     this.take(message.verdict);
-    if (message.verdict.heard.members.length > 0) {
+    // Only a verdict that has heard an outvoted member can clear it.
+    if (isSuspended ? message.verdict.heard.members.length > 0 : this.wasChecked) {
       if (isSuspended) this.warnOfSuspension();
       this.judged.next();
     }
@@ -379,8 +380,9 @@ export class Comparer implements Inspector {
     const { migrator, order, resolved } = this.context;
     const { id } = resolved.core;
     // In a cluster with members of rxraft 0.8.0, timers that differ may have only another order of keys.
-    const isExcused =
-      !this.isOutvoted && verdict.comparison.difference?.path === "timers" && verdict.isByValue !== true;
+    const mayBeOfKeys = verdict.comparison.difference?.path === "timers" && verdict.isByValue !== true;
+    // Until this run has shown its state, a verdict is about an earlier one, which may have had other code.
+    const isExcused = !this.isOutvoted && (mayBeOfKeys || this.sampler.firstIndex === Infinity);
     const outvoted = verdict.comparison.outvoted.filter((each) => each !== id || !isExcused);
     const comparison = { ...verdict.comparison, equalIndex, outvoted };
     const { digest } = this.sampler;

@@ -1,5 +1,5 @@
 import { tmpdir } from "node:os";
-import { saveBackup } from "rxraft/recovery";
+import { saveBackup } from "../../../lib/ops/recovery/index.js";
 import { TimerTable } from "../../../lib/store/coordination/timer-table.js";
 import { Contexts, TIMER_BYTES } from "../../../lib/store/context.js";
 import { DivergedError, type ReadOptions, type ReducerContext, whileHolding, whileLeader } from "rxraft";
