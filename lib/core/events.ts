@@ -443,8 +443,8 @@ export interface EventBodies extends ApplicationEventBodies {
     readonly message: string;
   };
   /**
-   * Timers or wills wait, and the migration `version` has no function for their actions, so the new code gets the old
-   * ones. The member that logs the migration reports it once; the leader of a reducer's cluster does so beforehand.
+   * Timers or wills wait, and the SQL migration `version` has no function for their actions, so the new code gets the old
+   * ones. The member that logs the migration reports it once.
    */
   TimersNotMigrated: {
     readonly version: number;

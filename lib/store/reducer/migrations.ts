@@ -14,7 +14,7 @@ export interface Migration {
   readonly up: (old: never) => unknown;
   /**
    * Returns the new action of a timer or will that waits, or null to drop it. It must be deterministic. Without it, the
-   * actions stay as they are, and the leader warns if any wait.
+   * migration fails if any wait.
    */
   readonly timers?: (action: never, name: string) => unknown;
   /** The `initial` of the version before. Needed if the log doesn't begin with it, as in a cluster that 0.1.0 has founded. */

@@ -24,7 +24,6 @@ import { MAX_WHOLE_STATE_BYTES, type StateChange } from "./changes.js";
 import type { Origin } from "./evolution.js";
 import { Gate } from "./gate.js";
 import { formOf } from "./state-form.js";
-import { timersNotMigrated } from "./timer-edits.js";
 
 /** More than the fields of a `StateChange` take beside its state. */
 const FIELD_BYTES = 160;
@@ -65,8 +64,6 @@ export class ReducerMigrator implements Migrator {
   private hasWarned = false;
   /** The migration that was pending when `up` threw for this member's own `state`. */
   private threwAt: number | null = null;
-  /** The latest migration of whose timers this member has warned. */
-  private warnedOfTimers = 0;
   /** The entry that had changed the state last when this leader's trial began. */
   private triedAt: LogIndex | null = null;
 
@@ -173,6 +170,8 @@ export class ReducerMigrator implements Migrator {
     const { machine } = this.parts;
     machine.evolution.requireRightBeginning();
     if (migration === null) return machine.comparable;
+    const lack = migration === 0 ? null : this.lackOfTimers();
+    if (lack !== null) throw new Error(lack); // the first timer may have been set just before the trial
     this.triedAt ??= machine.stored().index;
     return machine.comparableAfter(migration);
   }
@@ -215,8 +214,9 @@ export class ReducerMigrator implements Migrator {
   async act(lead: Lead): Promise<Delay | null> {
     const { internals, machine } = this.parts;
     const { origin, pending, newest } = machine.evolution;
-    this.warnOfTimers();
     if (lead.delay?.runs === lead.runs) return lead.delay;
+    const lack = this.lackOfTimers();
+    if (pending !== null && lack !== null) return this.failed(lead, pending, { reason: "threw", detail: lack });
     const waitFor = (reason: string | null): Delay | null =>
       pending === null || reason === null ? null : { reason, runs: null };
     const lacking = [...lead.migrations].flatMap(([id, known]) => (known < (pending ?? 0) ? [id] : []));
@@ -261,15 +261,11 @@ export class ReducerMigrator implements Migrator {
     comparer.warn("RXRAFT_INITIAL_IGNORED", message);
   }
 
-  /** Warns while the migration still waits for other members, because it can be corrected until then. */
-  private warnOfTimers(): void {
-    const { comparer, machine } = this.parts;
-    const { pending, migratesTimers } = machine.evolution;
-    if (pending === null || pending === this.warnedOfTimers || migratesTimers || machine.timers.size === 0) return;
-    this.warnedOfTimers = pending;
-    const event = timersNotMigrated(pending, machine.timers.size, `\`migrations.${pending}.timers\``);
-    comparer.report(event);
-    comparer.warn("RXRAFT_TIMERS_NOT_MIGRATED", event.message);
+  /** Says why the pending migration must not run; null if no timer would reach the new reducer unchecked. */
+  private lackOfTimers(): string | null {
+    const { evolution, timers } = this.parts.machine;
+    if (evolution.pending === null || evolution.migratesTimers || timers.size === 0) return null;
+    return `timers or wills are pending, so it needs \`migrations.${evolution.pending}.timers\` to rewrite their actions. If they still fit, use \`timers: (action) => action\``;
   }
 
   /** Only a member of the lowest version gets past the wait for its version, so every member can use its `initial`. */
@@ -302,18 +298,18 @@ export class ReducerMigrator implements Migrator {
     const { codec, internals, machine } = this.parts;
     const { evolution, timers } = machine;
     const commandOf = (): Uint8Array => {
-      this.warnOfTimers(); // the first one may have been set just before the trial
       // The trial can't tell a function that changes nothing from a missing one.
       const hasEdits = evolution.migratesTimers && evolution.tryTimers(timers, machine.stored().index).length > 0;
       const format = hasEdits ? TIMER_EDITS_FORMAT : EVOLUTION_FORMAT;
       return codec.encode({ ...this.fieldsOf(version, this.triedAt), format, type: "migrate" });
     };
     const failure = await lead.tryAndAppend(version, commandOf);
-    if (failure === null) {
-      await internals.whenVersion(version, limitsOf("upgrade", {}, CALL_MS, internals.clock));
-      return null;
-    }
-    const { reason, detail } = failure;
+    if (failure !== null) return this.failed(lead, version, failure);
+    await internals.whenVersion(version, limitsOf("upgrade", {}, CALL_MS, internals.clock));
+    return null;
+  }
+
+  private failed(lead: Lead, version: number, { reason, detail }: TrialFailure): Delay {
     const next =
       reason === "timedOut"
         ? "It will be tried again; if `up` is slow, raise requestTimeoutMs"
@@ -321,7 +317,7 @@ export class ReducerMigrator implements Migrator {
     const message = `migration ${version} has changed nothing: ${detail}. ${next}`;
     this.reportFailure(version, reason, message);
     if (reason === "timedOut")
-      internals.problems.raise("migrationWaits", {
+      this.parts.internals.problems.raise("migrationWaits", {
         change: "migration",
         condition: "a faster `up`, or a higher requestTimeoutMs",
       });

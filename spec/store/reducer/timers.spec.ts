@@ -54,18 +54,44 @@ describe("the timers that wait during a migration", () => {
     expect(cluster.states).toEqual([[300]]);
   });
 
-  it("stay without `timers`, with a warning before the migration; adding it later changes no replay", async () => {
+  it("fail a migration without `timers` as soon as the leader has it, and run once it has them", async () => {
     const cluster = await withTimers();
     await cluster.rollOut(inCents(), ["a"]);
     await cluster.lead("a");
     await cluster.settle();
-    expect(cluster.eventsOf("TimersNotMigrated")).toMatchObject([{ nodeId: "a", version: 1, count: 3 }]);
+    expect(cluster.eventsOf("MigrationFailed")).toMatchObject([
+      { nodeId: "a", version: 1, message: expect.stringContaining("`timers: (action) => action`") },
+    ]);
     await cluster.rollOut(inCents(), ["b", "c"]);
+    await cluster.settle();
+    expect(cluster.eventsOf("StateMigrated")).toEqual([]);
+    await cluster.rollOut(inCents(toCents));
     await cluster.until(isMigrated(cluster));
-    expect(cluster.warnings).toEqual([expect.stringContaining("migrations.1.timers")]);
-    await cluster.rollOut(inCents(toCents), ["b"]);
     await cluster.settle(65_000);
-    expect(cluster.states).toEqual(cluster.ids.map(() => [100, 5, 6, 7]));
+    expect(cluster.states).toEqual(cluster.ids.map(() => [100, 500, 700]));
+  });
+
+  it("fail the migration if only a follower lacks `timers`, and let the members go back", async () => {
+    const cluster = await withTimers();
+    await cluster.rollOut(inCents(toCents), ["a", "b"]);
+    await cluster.lead("a");
+    await cluster.rollOut(inCents(), ["c"]);
+    await cluster.settle();
+    expect(cluster.eventsOf("MigrationFailed")).toMatchObject([
+      { reason: "threw", message: expect.stringContaining("migrations.1.timers") },
+    ]);
+    await cluster.rollOut(DOLLARS);
+    await cluster.settle(65_000);
+    expect(cluster.states).toEqual(cluster.ids.map(() => [1, 5, 6, 7]));
+  });
+
+  it("need no `timers` once all have fired, and adding it later changes no replay", async () => {
+    const cluster = await withTimers();
+    await cluster.settle(65_000);
+    await cluster.rollOut(inCents());
+    await cluster.until(isMigrated(cluster));
+    await cluster.rollOut(inCents(toCents), ["b"]);
+    expect([cluster.states, cluster.warnings]).toEqual([cluster.ids.map(() => [100, 500, 600, 700]), []]);
   });
 
   it("cause no warning if `timers` keeps them", async () => {
@@ -94,7 +120,10 @@ describe("the timers that wait during a migration", () => {
   it("fail the migration if the members rewrite them differently", async () => {
     const cluster = await withTimers();
     await cluster.rollOut(inCents(toCents), ["a", "b"]);
-    await cluster.rollOut(inCents(), ["c"]);
+    await cluster.rollOut(
+      inCents((action) => action),
+      ["c"],
+    );
     await cluster.settle();
     expect(cluster.eventsOf("MigrationFailed")).toMatchObject([
       { reason: "differs", message: expect.stringContaining("timers") },
