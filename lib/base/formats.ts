@@ -54,6 +54,9 @@ export const KEY_BYTES_FORMAT = 6;
 /** A batch of plain SQL may defer its foreign keys. */
 export const DEFERRAL_FORMAT = 6;
 
+/** A `fire` entry parks a reducer's timer whose exception looks like a bug. One of `TIME_FORMAT` drops it. */
+export const PARKING_FORMAT = 7;
+
 /** True if the sessions treat a `command` of this format by the rules of format 3. */
 export function hasPrototypeRules(format: unknown): boolean {
   return format === PROTOTYPE_FORMAT || format === SCHEMA_RULES_FORMAT || format === KEY_BYTES_FORMAT;

@@ -200,14 +200,14 @@ export class DatabaseMember implements Migrator, CommandGate {
           if (!isOwnFault) firstFailed = Math.min(firstFailed, place); // its own fault might block them for ever
         },
       });
-    const fireOrDrop = (timer: StoredTimer, place: number): Promise<Applied<unknown> | null> =>
+    const fireOrPark = (timer: StoredTimer, place: number): Promise<Applied<unknown> | null> =>
       fire(timer, place).catch((error: unknown) => {
         if (fitsNoEntry(error)) return fire(timer, place, error);
         throw error;
       });
     const due = (count: number): number[] => machine.timers.due(host.stamps.next().clusterTime, count);
     const rowids = this.waitingTimers.next(due, Math.min(limit, MAX_FIRED)).slice(0, MAX_FIRED);
-    const fired = await Promise.all(machine.timersAt(rowids).map(fireOrDrop));
+    const fired = await Promise.all(machine.timersAt(rowids).map(fireOrPark)).finally(() => machine.timers.publish());
     return fired.findLast((applied) => applied !== null)?.index ?? null;
   }
 

@@ -19,7 +19,7 @@ import { StatementRunner } from "./statements/runner.js";
 
 interface EffectsParts extends Pick<
   ApplyContext,
-  "program" | "access" | "slow" | "tracker" | "journal" | "onDiverged"
+  "program" | "access" | "slow" | "bugs" | "tracker" | "journal" | "onDiverged"
 > {
   readonly clock: Pick<Clock, "schedule">;
   readonly timers: TimerIndex;
@@ -122,12 +122,13 @@ export class EffectsMachine implements InnerMachine {
 
   /** Makes all that belongs to one connection, such as its statements and what is known of its root pages. */
   private placeOf(connected: Connected): ApplyContext & Connected {
-    const { program, access, slow, tracker, journal, onDiverged, timers, warn } = this.parts;
+    const { program, access, slow, bugs, tracker, journal, onDiverged, timers, warn } = this.parts;
     const { db } = connected.file;
     return {
       program,
       access,
       slow,
+      bugs,
       tracker,
       journal,
       onDiverged,

@@ -478,6 +478,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
         clock,
         access: this.access,
         slow: this.slow,
+        bugs: this.bugs,
         tracker: this.tracker,
         onSchemaChecked: (stopsWrites) => this.schemaStopsWrites.next(stopsWrites),
         journal: this.journaling,

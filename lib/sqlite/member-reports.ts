@@ -1,4 +1,4 @@
-import { distinctUntilChanged, exhaustMap, map, merge, type Observable, startWith, type Subscription } from "rxjs";
+import { distinctUntilChanged, exhaustMap, merge, type Observable, type Subscription } from "rxjs";
 import { START_AFRESH } from "../base/development-advice.js";
 import { limitsOf } from "../base/limits.js";
 import { warn, type Warn } from "../base/warning.js";
@@ -52,13 +52,6 @@ export class MemberReports {
   start(hasFailedTrial: () => boolean, trials: Observable<void>): void {
     const { lifetime } = this;
     const { machine } = this.parts;
-    // A trial that parks a timer publishes no change of the table, but it warns.
-    const hasParked = merge(machine.timers.changes, machine.warnings).pipe(
-      startWith(null),
-      map(() => machine.timers.hasParked),
-      distinctUntilChanged(),
-    );
-    lifetime.add(hasParked.subscribe((isParked) => this.setProblem("timerWaits", isParked)));
     lifetime.add(merge(machine.migrations, trials).subscribe(() => this.reportFailedMigration(hasFailedTrial())));
     lifetime.add(machine.schemaStopsWrites.subscribe((stops) => this.setProblem("schemaStopsWrites", stops)));
     lifetime.add(machine.sqliteVersions.compared.subscribe(() => this.reportChangeover()));
@@ -132,7 +125,7 @@ export class MemberReports {
     else problems.raise("upgradeBlocked", { cause });
   }
 
-  private setProblem(code: "timerWaits" | "schemaStopsWrites" | "databaseDamaged", exists: boolean): void {
+  private setProblem(code: "schemaStopsWrites" | "databaseDamaged", exists: boolean): void {
     const { problems } = this.parts.host.internals;
     if (exists) problems.raise(code);
     else problems.clear(code);

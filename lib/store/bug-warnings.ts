@@ -1,24 +1,17 @@
 /** Any exception refuses an action, so a bug would pass for a refusal. A client gets no stack, and a timer has no caller. */
-import { ConfigError, EncodingError, textOf } from "../base/errors.js";
+import { textOf } from "../base/errors.js";
 import { warnInLines } from "../base/warning.js";
 import type { LogIndex } from "../core/entry.js";
 import type { ApplicationStream } from "../events/internals.js";
 import { reportWarning } from "../events/warnings.js";
 import { frozenHintFor } from "./frozen-hint.js";
+import { likelyBugIn } from "./likely-bug.js";
 
 const CODE = "RXRAFT_LIKELY_BUG";
 const MAX_PLACES = 100;
 const MAX_FRAMES = 24;
 /** A message may quote a client's action, which may have a megabyte. */
 const MAX_LINE_CHARACTERS = 500;
-
-/** Unlike `instanceof`, a name matches the errors of other realms, and no subclass of the application. */
-const BUG_CLASS = /^(Type|Reference|Syntax|URI|ImpureCall)Error$/;
-/** Programs validate with `RangeError`. Only the text tells those of V8 and better-sqlite3 from theirs. */
-const BUILT_IN_RANGE_ERROR =
-  /^(Maximum call stack|Division by zero|Invalid (time value|count value|(typed array|array|string) length)|The number \S+ cannot be converted|Too (few|many) parameter values|Missing named parameter|The supplied SQL string)/;
-/** These may refuse the input of a caller. Unlike a `CHECK` or a `UNIQUE`, they hardly stop a timer on purpose. */
-const NO_RULE_FOR_TIMERS = /^SQLITE_CONSTRAINT_(NOTNULL|DATATYPE|FOREIGNKEY)$/;
 
 /** The functions that call the application's code. If a minifier renames them, a place may be reported a few times. */
 const CALLING_FRAME = /[ .](invoke|nextState|resultOf) \(/;
@@ -27,6 +20,14 @@ const CONSEQUENCES = {
   action: "the action was refused",
   timer: "a timer or will was dropped",
   result: "the action has taken effect without a result",
+};
+
+const TO_REFUSE = " To refuse on purpose, throw an Error or a class of your own.";
+const ADVICE = {
+  action: TO_REFUSE,
+  timer: " The cluster keeps such timers once you have run `rxraft upgrade`.",
+  parked: ` It runs once the code is right.${TO_REFUSE}`,
+  result: "",
 };
 
 /** Warns of the exceptions that look like bugs of the application, once for each place in its code. */
@@ -42,16 +43,24 @@ export class BugWarnings {
    * @param thrower such as "the reducer".
    */
   note(thrown: unknown, thrower: string, lost: keyof typeof CONSEQUENCES, index: LogIndex): void {
-    const bug = this.places.size < MAX_PLACES ? bugIn(thrown, lost === "timer") : null;
+    this.warnOnce(thrown, thrower, lost, `${CONSEQUENCES[lost]} at entry ${index}`);
+  }
+
+  /** Like `note`, for a timer that stays. */
+  noteParked(thrown: unknown, thrower: string, timer: string): void {
+    this.warnOnce(thrown, thrower, "parked", `the timer or will ${JSON.stringify(shortened(timer))} waits`);
+  }
+
+  private warnOnce(thrown: unknown, thrower: string, kind: keyof typeof ADVICE, consequence: string): void {
+    const bug = this.places.size < MAX_PLACES ? bugIn(thrown, kind === "timer" || kind === "parked") : null;
     if (bug === null) return;
-    const place = [thrower, lost, bug.name, ...bug.frames].join("\n");
+    const place = [thrower, kind, bug.name, ...bug.frames].join("\n");
     if (this.places.has(place)) return;
     this.places.add(place);
-    const summary = `${thrower} seems to have a bug, so ${CONSEQUENCES[lost]} at entry ${index}`;
-    const advice = lost === "result" ? "" : " To refuse on purpose, throw an Error or a class of your own.";
+    const summary = `${thrower} seems to have a bug, so ${consequence}`;
     const repeats = this.places.size < MAX_PLACES ? "each place once" : "no further bugs until it restarts";
     warnInLines(CODE, [
-      `${summary}.${advice} This member reports ${repeats}.`,
+      `${summary}.${ADVICE[kind]} This member reports ${repeats}.`,
       `${bug.name}: ${bug.message}${this.isStateFrozen() ? frozenHintFor(bug.message) : ""}`,
       ...bug.frames,
     ]);
@@ -78,29 +87,15 @@ interface Bug {
 }
 
 function bugIn(thrown: unknown, isOfTimer: boolean): Bug | null {
+  const error = likelyBugIn(thrown, isOfTimer);
+  if (error === null) return null;
   try {
-    const outer = Object(thrown) as Error;
-    const error = /^Drizzle(Query)?Error$/.test(outer.constructor.name) ? (Object(outer.cause) as Error) : outer;
-    if (!looksLikeBug(error, isOfTimer)) return null;
     const message = textOf(error.message);
     const frames = framesOf(textOf(error.stack), message);
     return { name: shortened(textOf(error.name)), message: shortened(message), frames };
   } catch {
     return null; // only the application makes values that can't be read, so this one was thrown on purpose
   }
-}
-
-function looksLikeBug(error: Error & { readonly code?: unknown }, isOfTimer: boolean): boolean {
-  const { name } = error.constructor;
-  if (name === "RangeError") return BUILT_IN_RANGE_ERROR.test(error.message);
-  return (
-    BUG_CLASS.test(name) ||
-    error.code === "SQLITE_ERROR" ||
-    error.code === "SQLITE_MISMATCH" ||
-    (isOfTimer && NO_RULE_FOR_TIMERS.test(textOf(error.code))) ||
-    error instanceof EncodingError ||
-    error instanceof ConfigError
-  );
 }
 
 /** Leaves out what varies for one place: the message, which may imitate frames; recursion; and how rxraft got there. */

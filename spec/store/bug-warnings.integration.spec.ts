@@ -125,8 +125,8 @@ for (const [name, describeKind, open] of [
   ["openDatabase", describeWithSqlite, openDatabase],
 ] as const)
   describeKind(`an exception without a caller, in ${name}`, () => {
-    const dropped: unknown = expect.stringMatching(
-      /timer or will was dropped.*\nTypeError: .*\n +at .*bug-warnings.integration.spec/,
+    const waits: unknown = expect.stringMatching(
+      /timer or will "\w+" waits.*\nTypeError: .*\n +at .*bug-warnings.integration.spec/,
     );
 
     it("is reported for a timer, unless it is deliberate", async () => {
@@ -135,21 +135,20 @@ for (const [name, describeKind, open] of [
       for (const expire of [jest.fn(throwing(new Error("paid"))), jest.fn(() => readMissingRow())]) {
         await run(test.member("a"), ({ at, now }) => at("expiry", now + 3_600_000, ["act"]));
         code = expire;
-        await test.advance(3_610_000);
+        await test.advance(3_600_900);
         expect(expire).toHaveBeenCalledTimes(1);
       }
-      expect(warnings).toEqual([dropped]);
+      expect(warnings).toEqual([waits]);
     });
 
     it("is reported for a will", async () => {
-      using _drops = catchWarnings(/RXRAFT_TIMER_DROPPED/);
       await using test = await open();
       const client = await test.connect({ state: false, grant: { user: "ada", allow: true } });
       await run(client, ({ whenGone }) => whenGone("gone", ["act"]));
       code = () => readMissingRow();
       await client.stop();
       await test.advance(15_000);
-      expect(warnings).toEqual([dropped]);
+      expect(warnings).toEqual([waits]);
     });
   });
 
@@ -190,8 +189,7 @@ describeWithSqlite("an error of SQLite", () => {
 });
 
 describeWithSqlite("openDatabase", () => {
-  it("reports a refused statement, and again when the same line drops a timer", async () => {
-    using _drops = catchWarnings(/RXRAFT_TIMER_DROPPED/);
+  it("reports a refused statement, and again when the same line parks a timer", async () => {
     const transactions = {
       typo: ({ sql }: TransactionContext) => sql`DELTE FROM notes`,
       own: ({ sql }: TransactionContext) => sql`DELETE FROM raft_timers`,
@@ -204,14 +202,13 @@ describeWithSqlite("openDatabase", () => {
     await test.member("a").run("later");
     await test.advance(3_000);
     expect(warnings).toEqual(
-      ["refused[^]*DELTE", "raft_timers", "datatype mismatch", "dropped[^]*DELTE"].map((text): unknown =>
+      ["refused[^]*DELTE", "raft_timers", "datatype mismatch", "waits[^]*DELTE"].map((text): unknown =>
         expect.stringMatching(text),
       ),
     );
   });
 
-  it("reports a missing value only if it drops a timer", async () => {
-    using _drops = catchWarnings(/RXRAFT_TIMER_DROPPED/);
+  it("reports a missing value only if it parks a timer", async () => {
     const transactions = {
       empty: ({ sql }: TransactionContext) => sql`INSERT INTO names VALUES (NULL)`,
       later: ({ at, now }: TransactionContext) => at("t", now, ["empty"]),
@@ -224,7 +221,7 @@ describeWithSqlite("openDatabase", () => {
     await expect(test.member("a").run("empty")).rejects.toThrow(ActionRefusedError);
     await test.member("a").run("later");
     await test.advance(3_000);
-    expect(warnings).toEqual([expect.stringMatching("dropped[^]*NOT NULL")]);
+    expect(warnings).toEqual([expect.stringMatching("waits[^]*NOT NULL")]);
   });
 
   it("reports an error of SQLite that Drizzle has wrapped", async () => {

@@ -29,7 +29,7 @@ export const APPLICATION_PROBLEMS = {
     severity: "warning",
     subject: "cluster",
     title: "A timer was dropped",
-    message: "The action of a timer or will has failed, and does not run again.",
+    message: "The action of a timer or will was refused, and does not run again.",
     nextStep:
       "Find it in the warning RXRAFT_TIMER_DROPPED, remove the cause, and dispatch the action yourself, only once. This problem stays for an hour or until a restart, whether or not you have.",
     about:
@@ -40,10 +40,11 @@ export const APPLICATION_PROBLEMS = {
     severity: "warning",
     subject: "node",
     title: "A timer can't fire",
-    message: "<node> can't run the transaction of a timer, so the timer waits for a member that can.",
-    nextStep: "Deploy the transaction that the warning RXRAFT_TIMER_WAITS names, or cancel the timer.",
+    message: "<node> can't run the action of a timer or will, so it waits for code that can.",
+    nextStep:
+      "Find it in the warning RXRAFT_LIKELY_BUG or RXRAFT_TIMER_WAITS. Deploy the right code, or cancel the timer.",
     about:
-      "The member lacks the transaction of [a pending timer](../guides/sqlite.md#timers-in-a-migration). Or the transaction has thrown while a migration waits, or on a member that has fewer migrations than the database.",
+      "Its action has [a bug](../guides/timers-and-presence.md#a-timer-that-throws). Or a database's member lacks the transaction of [a pending timer](../guides/sqlite.md#timers-in-a-migration), or that has thrown while the program and the schema had different migrations.",
     afterMs: 60_000,
   },
   jobFailing: {

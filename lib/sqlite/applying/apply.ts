@@ -1,6 +1,7 @@
 /** Repeats what transactions and migrations have written in their trials. */
 import type { Statement } from "better-sqlite3";
 import { StorageError } from "../../base/errors.js";
+import type { BugWarnings } from "../../store/bug-warnings.js";
 import type { LogIndex } from "../../core/entry.js";
 import { invariant } from "../../core/invariant.js";
 import { estimateBytes } from "../../store/pending-bytes.js";
@@ -38,6 +39,7 @@ export interface ApplyContext {
   readonly program: MemberProgram;
   readonly access: Access;
   readonly slow: SlowStatements;
+  readonly bugs: BugWarnings;
   readonly runner: StatementRunner;
   readonly transaction: OpenTransaction;
   readonly tables: OwnTables;

@@ -4,6 +4,8 @@ import { invariant } from "../../core/invariant.js";
 import {
   bytesOf,
   type FireStep,
+  nextRetry,
+  type Retry,
   type Timer,
   type Timers,
   type WillOwner,
@@ -16,6 +18,9 @@ import { DueOrder } from "./due-order.js";
  * members may differ in this capacity, and a change needs no new format.
  */
 export const DATABASE_TIMER_BYTES: Capacity = { all: 256 << 20, ofUser: 16 << 20 };
+
+/** For a timer whose transaction this member lacks. */
+const NEVER: Retry = { time: Infinity, pauseMs: Infinity };
 
 /** A row of `raft_timers`. */
 export interface StoredTimer extends Timer {
@@ -33,8 +38,8 @@ export class TimerIndex implements Timers {
   readonly removals = new Subject<number>();
   size = 0;
   private order = new DueOrder();
-  /** The rowids of the timers that this member leaves to the others. */
-  private parked = new Set<number>();
+  /** The timers that this member can't run, by their rowids. They stand in `order` at the time of their retry. */
+  private parked = new Map<number, Retry>();
   private wills = new Map<LogIndex, { readonly owner: WillOwner; count: number }>();
   private bytes = new UserCounts(DATABASE_TIMER_BYTES);
   private hasChanged = false;
@@ -77,23 +82,28 @@ export class TimerIndex implements Timers {
     const { rowid, time, user, client } = timer;
     if (client !== undefined) this.countWills(client, 1);
     else if (state === "runnable") this.order.add(time, rowid);
-    else this.parked.add(rowid);
+    else this.enqueueParked(rowid, NEVER);
     this.bytes.add(user, bytesOf(timer));
     this.size += 1;
     this.hasChanged = true;
   }
 
   remove(timer: StoredTimer): void {
-    const { rowid, time, user, client, name } = timer;
-    const wasHere =
-      client === undefined
-        ? this.parked.delete(rowid) || this.order.delete(time, rowid)
-        : this.countWills(client, -1) >= 0;
+    const { rowid, user, client, name } = timer;
+    const wasHere = client === undefined ? this.dequeue(timer) : this.countWills(client, -1) >= 0;
     invariant(wasHere, () => `the timer ${JSON.stringify(name)} is in the database, but not in its index`);
     this.bytes.remove(user, bytesOf(timer));
     this.size -= 1;
     this.hasChanged = true;
     this.removals.next(rowid);
+  }
+
+  /** Lets later timers pass one that has failed at `now`. The others may still fire it. */
+  park(timer: StoredTimer, now: number): void {
+    const retry = nextRetry(Math.max(now, timer.time), this.parked.get(timer.rowid));
+    if (!this.dequeue(timer)) return; // a will has taken its name
+    this.enqueueParked(timer.rowid, retry);
+    this.hasChanged = true;
   }
 
   /** Takes the timers of an index that was read from the rows, and is no longer used. */
@@ -108,6 +118,18 @@ export class TimerIndex implements Timers {
     if (!this.hasChanged) return;
     this.hasChanged = false;
     this.changes.next();
+  }
+
+  private enqueueParked(rowid: number, retry: Retry): void {
+    this.parked.set(rowid, retry);
+    this.order.add(retry.time, rowid);
+  }
+
+  /** Returns false if the timer is not in the order. */
+  private dequeue({ rowid, time }: StoredTimer): boolean {
+    const retry = this.parked.get(rowid);
+    this.parked.delete(rowid);
+    return this.order.delete(retry?.time ?? time, rowid);
   }
 
   /** Returns the new number of the client's wills. */

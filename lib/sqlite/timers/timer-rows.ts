@@ -118,7 +118,7 @@ export class TimerRows {
 
   /**
    * Reading all timers at once blocks the member. That is needed only if the migration may have changed some, if only
-   * through a trigger, or to bring back those that were left to others.
+   * through a trigger, or to try the parked ones on the new schema at once.
    */
   reloadAfter(migration: TriedMigration, logged: readonly LoggedMigration[]): void {
     const mayHaveChanged = migration.timers !== undefined || logged.some(({ text }) => /raft_timers/i.test(text));
@@ -128,15 +128,8 @@ export class TimerRows {
     this.index.replaceWith(index);
   }
 
-  /**
-   * Until its next start or migration, this member no longer tries to fire the timer.
-   * @param applied its row, unless only an entry that is not applied yet has set it.
-   */
-  leaveToOthers(timer: Timer, applied: StoredTimer | undefined): void {
-    if (applied !== undefined) {
-      this.index.remove(applied);
-      this.index.add(applied, "parked");
-    }
+  /** Warns that the timer has failed, perhaps only because the program and the schema don't fit. */
+  warnOfMisfit(timer: Timer): void {
     this.onWaiting(
       `${JSON.stringify(actionOf(timer)[0])}, which has failed on this member while a member's program was newer or older than the schema`,
     );

@@ -212,11 +212,11 @@ export class Round {
   private noteException({ entry, error }: Attempt, { index, value }: Applied<unknown>): void {
     const { exceptions, bugs } = this.parts.machine;
     if (error === undefined || entry.kind !== "effect" || fieldsOf(value)["index"] !== index) return;
+    if (entry.timer !== undefined) return; // it was refused on purpose, or its trial would have parked it
     const [name] = entry.action;
-    const isTimer = entry.timer !== undefined;
-    if (!isTimer) exceptions.set(index, error);
+    exceptions.set(index, error);
     // Without a name, no code of the application has run.
-    if (typeof name === "string") bugs.note(error, `the transaction ${name}`, isTimer ? "timer" : "action", index);
+    if (typeof name === "string") bugs.note(error, `the transaction ${name}`, "action", index);
   }
 }
 

@@ -4,7 +4,7 @@ import { defaultCommandCodec } from "../../base/codec/index.js";
 import type { Hash } from "../../base/codec/rows.js";
 import type { TimerDigests } from "../../base/comparable.js";
 import { fieldsOf, isCount } from "../../base/fields.js";
-import { TIME_FORMAT } from "../../base/formats.js";
+import { PARKING_FORMAT, TIME_FORMAT } from "../../base/formats.js";
 import type { LogIndex } from "../../core/entry.js";
 import { invariant } from "../../core/invariant.js";
 import { isStamped, type Stamp } from "./stamps.js";
@@ -20,16 +20,20 @@ export const MAX_FIRED = 1_000;
  */
 const ROW_BYTES = 384;
 
+/** The pause of a parked timer doubles with each failure. These numbers are part of `PARKING_FORMAT`. */
+const PAUSE_MS = { first: 1_000, max: 600_000 };
+
 /** Fires up to `limit` timers that are due. It names none, so no timer fires twice, and no cancelled one fires. */
 export interface FireCommand extends Stamp {
   readonly type: "fire";
-  readonly format: typeof TIME_FORMAT;
+  readonly format: typeof TIME_FORMAT | typeof PARKING_FORMAT;
   readonly limit: number;
 }
 
 export function isFireCommand(value: unknown): value is FireCommand {
   const { type, format, limit } = fieldsOf(value);
-  return type === "fire" && format === TIME_FORMAT && isCount(limit) && limit <= MAX_FIRED && isStamped(value);
+  const isKnown = type === "fire" && (format === TIME_FORMAT || format === PARKING_FORMAT);
+  return isKnown && isCount(limit) && limit <= MAX_FIRED && isStamped(value);
 }
 
 /** Plain data that never changes, so a snapshot can share it. */
@@ -45,6 +49,20 @@ export interface Timer {
   readonly client?: WillOwner;
   /** Marks a will whose client is gone. No digest includes it, because a snapshot of an earlier release lacks it. */
   readonly wasWill?: true;
+  /** Only a parked timer has it. No digest includes it, so a migration's trial need not foresee its end. */
+  readonly retry?: Retry;
+}
+
+/** When a parked timer is tried again, in ms since 1970, and the pause before that. */
+export interface Retry {
+  readonly time: number;
+  readonly pauseMs: number;
+}
+
+/** The retry of a timer that has failed at `now`. */
+export function nextRetry(now: number, earlier: Retry | undefined): Retry {
+  const pauseMs = earlier === undefined ? PAUSE_MS.first : Math.min(2 * earlier.pauseMs, PAUSE_MS.max);
+  return { time: now + pauseMs, pauseMs };
 }
 
 /** Gives a timer a new payload, or drops it. */
@@ -93,6 +111,8 @@ export interface Timers {
   /** From 0 to 1. */
   readonly fullness: number;
   readonly hasWills: boolean;
+  /** True if a timer is kept, because the code can't run it. */
+  readonly hasParked: boolean;
   /** When the next timer is due; Infinity if none ever is. */
   readonly nextTime: number;
   /** Each client that has wills. */
@@ -116,6 +136,7 @@ export class TimerTable implements Timers {
   private readonly sum = { high: 0, low: 0 };
   private readonly actionCodec = defaultCommandCodec();
   private nextOrder = 0;
+  private parkedCount = 0;
   /** What the running `attempt` has replaced; null outside of one. */
   private replaced: Replaced[] | null = null;
   private hasChanged = false;
@@ -135,6 +156,10 @@ export class TimerTable implements Timers {
 
   get hasWills(): boolean {
     return this.wills.size > 0;
+  }
+
+  get hasParked(): boolean {
+    return this.parkedCount > 0;
   }
 
   get nextTime(): number {
@@ -187,6 +212,12 @@ export class TimerTable implements Timers {
     }
   }
 
+  /** Gives the parked timers their own times back, so that new code runs them at once. */
+  unpark(): void {
+    if (!this.hasParked) return;
+    for (const { retry, ...timer } of this.view()) if (retry !== undefined) this.put(timer.name, this.rowOf(timer));
+  }
+
   /** Runs `work`, and undoes its changes of the table if it throws. */
   attempt<T>(work: () => T): T {
     invariant(this.replaced === null, () => "an attempt has begun inside another");
@@ -205,30 +236,33 @@ export class TimerTable implements Timers {
   /**
    * Applies the `FireCommand` at `index`: removes the due timers one by one, by time and then in the order of setting, and
    * calls `run` for each. A timer that `run` sets waits for the next entry. If `run` throws, the timer is dropped.
+   * If it returns `"park"`, the timer stays, and is due again after a pause.
    * @param silent the wills of these clients first become timers for `now`.
    */
   fire(
     { limit, silent = [] }: { readonly limit: number; readonly silent?: readonly LogIndex[] },
     index: LogIndex,
     now: number,
-    run: (timer: Timer) => void,
+    run: (timer: Timer) => "park" | undefined,
   ): void {
     this.fires.next({ type: "begun" });
     const gone = silent.filter((id) => this.wills.has(id));
     for (const id of gone) this.makeDue(id, now);
     const due = this.dueRows(now, limit);
     const failures: TimerFailure[] = [];
-    let count = 0;
+    let fired = 0;
     for (const row of due) {
-      if (this.rows.get(row.timer.name) !== row) continue;
-      this.put(row.timer.name, undefined);
-      count += 1;
+      const { timer } = row;
+      if (this.rows.get(timer.name) !== row) continue;
+      this.put(timer.name, undefined);
       try {
-        run(row.timer);
+        if (run(timer) === "park") this.put(timer.name, this.rowOf({ ...timer, retry: nextRetry(now, timer.retry) }));
+        else fired += 1;
       } catch (error) {
-        failures.push({ name: row.timer.name, error });
+        failures.push({ name: timer.name, error });
       }
     }
+    const count = fired + failures.length;
     this.fires.next({ type: "ended", index, gone, count, failures, isFull: due.length === limit });
   }
 
@@ -260,7 +294,7 @@ export class TimerTable implements Timers {
   private dueRows(now: number, limit: number): Row[] {
     const due: Row[] = [];
     for (const row of this.queue) {
-      if (due.length === limit || row.timer.time > now) break;
+      if (due.length === limit || row.time > now) break;
       due.push(row);
     }
     return due;
@@ -275,7 +309,7 @@ export class TimerTable implements Timers {
 
   private rowOf(timer: Timer, order = this.nextOrder++): Row {
     const { high, low } = hashOf(timer, timer.payload && this.actionCodec.decode(timer.payload));
-    return { timer, high, low, time: timer.time, order, previous: null, next: null };
+    return { timer, high, low, time: timer.retry?.time ?? timer.time, order, previous: null, next: null };
   }
 
   private put(name: string, row: Row | undefined): void {
@@ -294,6 +328,7 @@ export class TimerTable implements Timers {
     this.queue.add(row);
     this.bytes.add(user, bytesOf(row.timer));
     addTo(this.sum, row, 1);
+    if (row.timer.retry !== undefined) this.parkedCount += 1;
     if (client !== undefined) this.wills.set(client.id, (this.wills.get(client.id) ?? new Set<Row>()).add(row));
   }
 
@@ -303,6 +338,7 @@ export class TimerTable implements Timers {
     invariant(this.queue.delete(row), () => `the timer ${JSON.stringify(name)} is not in the queue`);
     this.bytes.remove(user, bytesOf(row.timer));
     addTo(this.sum, row, -1);
+    if (row.timer.retry !== undefined) this.parkedCount -= 1;
     if (client === undefined) return;
     const wills = this.wills.get(client.id);
     if (wills?.delete(row) === true && wills.size === 0) this.wills.delete(client.id);

@@ -5,6 +5,7 @@ import type { LogId, LogIndex } from "../../core/entry.js";
 import { BugWarnings } from "../bug-warnings.js";
 import { Contexts, type ReducerContext, TIMER_BYTES } from "../context.js";
 import { type Timer, TimerTable } from "../coordination/timer-table.js";
+import { likelyBugIn } from "../likely-bug.js";
 import { RecentExceptions } from "../recent-exceptions.js";
 import { refusalMessageOf } from "../refusal-message.js";
 import type { StateChange } from "./changes.js";
@@ -81,11 +82,17 @@ export class ReducerState<S, A> {
       try {
         this.state = this.nextState(action, this.begin(action), timer.user);
       } catch (error) {
+        // A member that has not heard of the format yet may still propose an older entry.
+        if ((firing.parks || timer.retry !== undefined) && likelyBugIn(error, true) !== null) {
+          this.bugs.noteParked(error, "the reducer", timer.name);
+          return "park";
+        }
         if (transition !== null) this.recorder.end(transition, { error });
         this.bugs.note(error, "the reducer", "timer", this.index);
         throw error;
       }
       if (transition !== null) this.recorder.end(transition);
+      return undefined;
     });
     return ACCEPTED;
   }
@@ -98,8 +105,10 @@ export class ReducerState<S, A> {
     // An `initial` that follows actions brings the leader's state, as a snapshot does.
     const isReplaced = this.index > 0 && changed.state !== this.state;
     [this.state, this.index] = [changed.state, at.index];
-    if (entry.type === "migrate") this.recorder.noteMigration(at, before);
-    else if (isReplaced) this.recorder.noteSnapshot(this.index, before);
+    if (entry.type === "migrate") {
+      this.recorder.noteMigration(at, before);
+      this.timers.unpark();
+    } else if (isReplaced) this.recorder.noteSnapshot(this.index, before);
     if (entry.type === "initial" && entry.state !== null)
       this.timers.restore(entry.timers === undefined ? [] : (decodeFrozenAtOnce(entry.timers) as Timer[]));
     return ACCEPTED;

@@ -74,8 +74,8 @@ export type Probe = <T>(action: StoreEntry<unknown>, apply: () => T, machine: { 
 /** What `withSessions` passes to the machine of a store: an action, a step of a pipe, or a change or a firing with no `command`. */
 export interface StoreEntry<A> extends Committed<A> {
   readonly change?: StateChange;
-  /** `silent` has the sessions whose wills are due. */
-  readonly firing?: { readonly limit: number; readonly silent: readonly LogIndex[] };
+  /** `silent` has the sessions whose wills are due. `parks` is true from `PARKING_FORMAT` on. */
+  readonly firing?: { readonly limit: number; readonly silent: readonly LogIndex[]; readonly parks: boolean };
   /** Missing for an action if the reducer gets no context. */
   readonly entryContext?: EntryContext;
   /** Who has dispatched an action that has no `entryContext`. */

@@ -1,5 +1,11 @@
 import { EncodingError, OutdatedError } from "../../base/errors.js";
-import { CLEAN_STOP_FORMAT, COORDINATION_FORMAT, PROTOTYPE_FORMAT, TIMER_EDITS_FORMAT } from "../../base/formats.js";
+import {
+  CLEAN_STOP_FORMAT,
+  COORDINATION_FORMAT,
+  PARKING_FORMAT,
+  PROTOTYPE_FORMAT,
+  TIMER_EDITS_FORMAT,
+} from "../../base/formats.js";
 import type { Codec } from "../../base/ports.js";
 import { boundedEncode, encodeCommand, isOwnCodec, msgpackCodec, ownCodec } from "../../base/codec/index.js";
 import { isStamped } from "../coordination/stamps.js";
@@ -27,6 +33,7 @@ import { LIMITS } from "./session-limits.js";
  *   a `Stamp`    13  clusterTime  randomSeed u32  a `command` or `plain` that has no `terms`
  *   migrate      14  like 10, with `format` 4
  *   slots, pipe  15  like 10, with `format` 5
+ *   fire         16  like 10, with `format` 7
  *
  * A build that doesn't know a type stops applying. Type 10 is for the commands of locks and of expiry, and for all with
  * `terms`. The types 1 to 4 add 64 to their first byte if they have `format` 2.
@@ -55,6 +62,8 @@ const GENERAL_OF_FORMAT_3 = 12;
 const STAMP = 13;
 const GENERAL_OF_FORMAT_4 = 14;
 const GENERAL_OF_FORMAT_5 = 15;
+const GENERAL_OF_FORMAT_7 = 16;
+const GENERAL_KINDS = [GENERAL, GENERAL_OF_FORMAT_3, GENERAL_OF_FORMAT_4, GENERAL_OF_FORMAT_5, GENERAL_OF_FORMAT_7];
 const GENERAL_HEAD_BYTES = 5;
 const OF_FORMAT_2 = 64;
 const FIELDS = {
@@ -153,13 +162,7 @@ export function sessionCodec<C>(inner: Codec<C>, version = Infinity): Codec<Sess
     }),
     decode(bytes) {
       const first = bytes[0] ?? 0;
-      if (
-        first === GENERAL ||
-        first === GENERAL_OF_FORMAT_3 ||
-        first === GENERAL_OF_FORMAT_4 ||
-        first === GENERAL_OF_FORMAT_5
-      )
-        return decoded(decodeGeneral(bytes));
+      if (GENERAL_KINDS.includes(first)) return decoded(decodeGeneral(bytes));
       return decoded(first === STAMP ? decodeStamped(bytes) : decodeFixed(bytes));
     },
   });
@@ -201,6 +204,7 @@ function encodeGeneral<C>(
 }
 
 function generalKindOf(logged: LoggedCommand<unknown>): number {
+  if (logged.type === "fire" && logged.format === PARKING_FORMAT) return GENERAL_OF_FORMAT_7;
   if (logged.type === "migrate" && logged.format === TIMER_EDITS_FORMAT) return GENERAL_OF_FORMAT_4;
   if (logged.type === "pipe" || (logged.type === "slots" && logged.format === CLEAN_STOP_FORMAT))
     return GENERAL_OF_FORMAT_5;

@@ -1,4 +1,4 @@
-import { Subject } from "rxjs";
+import { distinctUntilChanged, map, startWith, Subject, type Subscription } from "rxjs";
 import { COORDINATION_FORMAT } from "../../base/formats.js";
 import type { ProblemReporter } from "../../events/problems/reporter.js";
 import type { SessionResults } from "../coordination/coordinator.js";
@@ -60,6 +60,7 @@ export class TableWatch implements CoordinatedMachine {
     const coordinationService = new CoordinationService(node, this, isWrapped);
     if (timed !== null) {
       new Firing(coordinationService, timed.timers, timed.stamps, timed.fireDue);
+      coordinationService.lifetime.add(listParked(timed.timers, coordinationService.internals.problems));
       coordinationService.wills = new Wills(coordinationService, {
         ...timed,
         table: this.table,
@@ -127,4 +128,13 @@ export class TableWatch implements CoordinatedMachine {
     if (wereHalfFull) problems.clear("keysNearLimit");
     else problems.raise("keysNearLimit");
   }
+}
+
+function listParked(timers: Timers, problems: Pick<ProblemReporter, "raise" | "clear">): Subscription {
+  const hasParked = timers.changes.pipe(
+    startWith(null),
+    map(() => timers.hasParked),
+    distinctUntilChanged(),
+  );
+  return hasParked.subscribe((has) => (has ? problems.raise("timerWaits") : problems.clear("timerWaits")));
 }

@@ -48,7 +48,7 @@ describeWithSqlite("the timers of openDatabase", () => {
     for (const each of test.members) expect(await each.read(texts)).toEqual(["early", "late"]);
   });
 
-  it("are dropped and reported if their transaction fails or is too large, and may cancel a due one", async () => {
+  it("are dropped and reported if their transaction refuses, wait if it is too large, and may cancel a due one", async () => {
     await using test = await openTestDatabases({ ...PROGRAM, node: { maxCommandBytes: 100_000 } });
     const db = test.member("a");
     const fired = recorded(db.events.pipe(ofType("TimersFired")), ({ error }) => error);
@@ -63,12 +63,9 @@ describeWithSqlite("the timers of openDatabase", () => {
     await Promise.all(actions.map((action, at) => db.run("plan", `${at}`, 1_000, action)));
     await test.advance(3_000);
     expect(await db.read(texts)).toEqual(["last"]);
-    expect(fired.notes.filter((error) => error !== null)).toEqual([
-      expect.stringMatching("UNIQUE"),
-      expect.stringMatching("maxCommandBytes"),
-    ]);
-    expect(names.notes.flat()).toEqual(["2", "3"]);
-    expect(await db.read((sql) => sql`SELECT * FROM raft_timers`)).toEqual([]);
+    expect(fired.notes.filter((error) => error !== null)).toEqual([expect.stringMatching("UNIQUE")]);
+    expect(names.notes.flat()).toEqual(["2"]);
+    expect(await db.read((sql) => sql`SELECT name FROM raft_timers`)).toEqual([{ name: "3" }]);
   });
 
   long(it)("wait, without holding up others, until a member has their transaction", async () => {

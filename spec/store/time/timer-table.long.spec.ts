@@ -41,7 +41,7 @@ test("timers fire by their time and then in the order of setting, however they a
       const before = model;
       if ("limit" in step) {
         const fired: Timer[] = [];
-        table.fire(step, at, now, (timer) => fired.push(timer));
+        table.fire(step, at, now, (timer) => void fired.push(timer));
         expect(fired).toEqual(model.filter(({ time }) => time <= now).slice(0, step.limit));
         model = model.slice(fired.length);
         continue;

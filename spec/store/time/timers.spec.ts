@@ -116,7 +116,7 @@ describe("a timer", () => {
     expect(await cluster.until(() => textsOf(leader.id).length > 0)).toBeGreaterThan(9_950);
   });
 
-  test("whose action is refused is dropped and counted, and the others fire", async () => {
+  test("whose action is refused is dropped and counted, one that sets a will waits, and the others fire", async () => {
     using _warnings = catchWarnings(/RXRAFT_(LIKELY_BUG|TIMER_DROPPED)/);
     const { cluster, dispatch, textsOf, events } = await started();
     const bad = { ...timer("child", 0), refuse: "on purpose" };
@@ -128,12 +128,12 @@ describe("a timer", () => {
     await dispatch(cluster.member("a"), { at });
     await cluster.clock.advance(2_000);
     expect(textsOf("a")).toEqual(["2"]);
-    const fired = { count: 3, failed: 2, failedNames: ["1", "3"], error: "on purpose" };
+    const fired = { count: 2, failed: 1, failedNames: ["1"], error: "on purpose" };
     expect(events.filter(({ type }) => type === "TimersFired")).toMatchObject([fired, fired, fired]);
     expect(cluster.member("b").store.metrics.value.application).toMatchObject({
-      timers: 0,
-      timersFired: 3,
-      timersFailed: 2,
+      timers: 1,
+      timersFired: 2,
+      timersFailed: 1,
     });
   });
 
@@ -195,8 +195,8 @@ describe("the timers", () => {
   });
 
   long(test)("have a share for each user, which their own timers take too", async () => {
-    using _drops = catchWarnings(/RXRAFT_TIMER_DROPPED/);
-    const { cluster, connect, dispatch, events } = await started();
+    using warnings = catchWarnings(/RXRAFT_LIKELY_BUG/);
+    const { cluster, connect, dispatch } = await started();
     const [ann, bob] = [
       await connect({ grant: { user: "ann", allow: true } }),
       await connect({ grant: { user: "bob", allow: true } }),
@@ -208,9 +208,8 @@ describe("the timers", () => {
     await dispatch(bob, large("of bob"));
     const twice = { at: [["x", HOUR_MS, { cancel: "x".repeat(500_000) }]], repeat: "itself" };
     await dispatch(ann, { at: [["parent", 0, twice]] });
-    await cluster.until(() =>
-      events.some((event) => event.type === "TimersFired" && `${event.error}`.includes("one user")),
-    );
+    await cluster.until(() => warnings.length === cluster.ids.length);
+    expect(warnings[0]).toMatch(/"parent" waits[^]*of one user/);
   });
 
   test("count in the comparison of the members", async () => {

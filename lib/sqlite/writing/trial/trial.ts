@@ -11,6 +11,7 @@ import { DEFERRAL_FORMAT, SCHEMA_RULES_FORMAT } from "../../../base/formats.js";
 import { invariant } from "../../../core/invariant.js";
 import { bytesOf, type WillOwner, type Timer, type TimerEdit } from "../../../store/coordination/timer-table.js";
 import { timerCalls, type TimerScope } from "../../../store/context.js";
+import { likelyBugIn } from "../../../store/likely-bug.js";
 import { timerEdits } from "../../../store/reducer/timer-edits.js";
 import type { Reduced } from "../../../store/reducer/replicated-machine.js";
 import { rollBack } from "../../file/batch-transaction.js";
@@ -137,11 +138,12 @@ export class Trial {
   }
 
   /**
-   * Runs the transaction of a timer, and deletes the timer even if that throws. Returns null unless it is still due.
-   * @param failure drops the timer with this error, without running it.
+   * Runs the transaction of a timer, and deletes the timer even if that refuses on purpose. Returns null if the timer is
+   * no longer due, or stays because of a bug.
+   * @param failure is taken as the transaction's exception, without running it.
    */
   fire(name: string, failure?: Error): Tried | null {
-    const { timers } = this.place;
+    const { timers, program, versions, bugs } = this.place;
     const applied = this.appliedTimer(name);
     const timer = timers.get(name);
     if (timer === undefined || !timers.checkRunnable(timer) || timer.time > this.now) return null;
@@ -154,8 +156,11 @@ export class Trial {
     });
     if (entry.outcome.ok) return { entry: this.withResult({ ...entry, timer: name }, result) };
     // The code may not fit the timer or the schema, and a timer has no caller who could try another member.
-    if (this.place.program.migrations.length !== this.schema || this.place.versions.isMigrationWaiting) {
-      timers.leaveToOthers(timer, applied);
+    const mayNotFit = program.migrations.length !== this.schema || versions.isMigrationWaiting;
+    if (mayNotFit || likelyBugIn(error, true) !== null) {
+      if (applied !== undefined) timers.index.park(applied, this.now);
+      if (mayNotFit) timers.warnOfMisfit(timer);
+      else bugs.noteParked(error, `the transaction ${action[0]}`, name);
       return null;
     }
     if (this.isOpen) timers.statementOf(TIMER_WRITES.remove).run(name);
