@@ -2,8 +2,8 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
-import { CHECKSUMS, checksumsOf, hasFixtures, pathIn, releases } from "./releases.mjs";
+import { CHECKSUMS, checksumsOf, fixtureFolders, pathIn } from "./releases.mjs";
 
-for (const release of releases().filter(hasFixtures))
+for (const release of fixtureFolders())
   test(`the files of ${release} are as they were recorded`, () =>
     assert.equal(checksumsOf(release), readFileSync(pathIn(release, CHECKSUMS), "utf8")));

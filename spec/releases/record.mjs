@@ -1,4 +1,5 @@
-// Records the data of this build as a release, and freezes its folder. Usage: node spec/releases/record.mjs <release>
+// Records the data of this build as a release, and freezes its folder. Without names, it records all fixtures.
+// Usage: node spec/releases/record.mjs <release> [name…]
 import { execFileSync } from "node:child_process";
 import { existsSync, mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -8,8 +9,8 @@ import { CHECKSUMS, checksumsOf, hasFixtures, pathIn } from "./releases.mjs";
 import { SERVICE_FIXTURES } from "./service-fixtures.mjs";
 import { STORE_FIXTURES } from "./store-fixtures.mjs";
 
-const [release] = process.argv.slice(2);
-if (release === undefined) refuse("usage: node spec/releases/record.mjs <release>");
+const [release, ...names] = process.argv.slice(2);
+if (release === undefined) refuse("usage: node spec/releases/record.mjs <release> [name…]");
 if (existsSync(pathIn(release, CHECKSUMS))) refuse(`${release} is recorded and frozen; name a new release`);
 if (!hasFixtures(release)) refuse(`${release} needs no fixtures, because WITHOUT_FIXTURES in releases.mjs lists it`);
 
@@ -20,6 +21,7 @@ async function recordFixtures() {
   await reserveFixturePorts();
   mkdirSync(pathIn(release, "fixtures"), { recursive: true });
   for (const [name, make] of Object.entries({ ...STORE_FIXTURES, ...SERVICE_FIXTURES })) {
+    if (names.length > 0 && !names.includes(name)) continue;
     const folder = scratch();
     writeFileSync(join(folder, "expected.json"), JSON.stringify(await make(folder), null, 2));
     const file = pathIn(release, "fixtures", `${name}.tar.gz`);

@@ -23,11 +23,23 @@ const RELEASES = [
 /** These releases store nothing new, so the fixtures of an earlier one have their format. */
 const WITHOUT_FIXTURES = ["7b9691c0", "eae67f34"];
 
+/** The fixtures of a format that came after the last release. The next release must open them too. */
+const UNRELEASED = ["format-7"];
+
+/** The names of the folders with fixtures. */
+export function fixtureFolders() {
+  return [...releases().filter(hasFixtures), ...UNRELEASED];
+}
+
 /** The releases, the oldest first. */
 export function releases() {
   const folders = readdirSync(import.meta.dirname, { withFileTypes: true }).filter((entry) => entry.isDirectory());
   const names = folders.map(({ name }) => name);
-  assert.deepEqual(names.sort(), RELEASES.filter(hasFixtures).sort(), `releases.mjs must list the folders ${names}`);
+  assert.deepEqual(
+    names.sort(),
+    [...RELEASES.filter(hasFixtures), ...UNRELEASED].sort(),
+    `releases.mjs must list the folders ${names}`,
+  );
   return RELEASES;
 }
 

@@ -7,6 +7,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { ActionRefusedError, openRaftNode, systemClock, waitFor } from "rxraft";
 import { recoverAddresses, restoreBackup, saveBackup } from "rxraft/recovery";
 import { d1Of } from "rxraft/sqlite";
+import { openAlarms } from "./alarms.mjs";
 import { APPS, openStore, show, tickets } from "./apps.mjs";
 import { PATIENCE_MS, scratch, until } from "./common.mjs";
 import { openDepot, outcomeOf, runPipe } from "./depot.mjs";
@@ -209,6 +210,20 @@ export const STORE_FIXTURES = {
     await saveBackup(depot.store.node, join(folder, "backup"));
     return { ...(await depot.close(scratch())), piped };
   },
+
+  async "alarms-parked-killed"(folder) {
+    const { store, live, expected } = await parkedAlarms(peersAt(25910, "a"));
+    await copyIdle(live, folder, ["a"]);
+    await store.stop();
+    return expected;
+  },
+
+  async "backup-of-alarms-parked"(folder) {
+    const { store, expected } = await parkedAlarms(peersAt(25911, "a"));
+    await saveBackup(store.node, join(folder, "backup"));
+    await store.stop();
+    return expected;
+  },
 };
 
 /** Opens a store for each peer, and follows the state that the acknowledged actions must give. */
@@ -342,6 +357,26 @@ async function restoredDepot(peers, options) {
   const after = await fillAndDeliver("new cluster");
   assert.match(after[0], /^restored /);
   return { depot, piped: [...before, ...after] };
+}
+
+/** Some timers and a will are parked in the snapshot, and others in the log after it. */
+async function parkedAlarms(peers) {
+  const live = scratch();
+  const open = () => openAlarms({ id: "a", peers, dataDir: join(live, "a"), ...CALM });
+  const expected = { kind: "alarms", peers, rung: [], parked: [] };
+  let store = await open();
+  for (const place of ["snapshot", "log"]) {
+    await store.dispatch(["will", `missing will, ${place}`]);
+    await store.stop();
+    store = await open();
+    const parked = ["missing", "date", "map"].map((kind) => `${kind}, ${place}`);
+    for (const name of [...parked, `refused, ${place}`, place]) await store.dispatch(["plan", name]);
+    await until("the last timer", () => store.state.value.includes(place));
+    expected.rung.push(place);
+    expected.parked.push(`missing will, ${place}`, ...parked);
+    if (place === "snapshot") await store.node.compactLog((await store.node.takeSnapshot()).last.index);
+  }
+  return { store, live, expected };
 }
 
 async function copyIdle(live, folder, ids) {
