@@ -155,7 +155,7 @@ describe("the facts of the log", () => {
     const key = "a-secret-key";
     await cluster.run(store.dispatch("a-secret-action", { key, lock: await cluster.run(store.lock("one")) }));
     whileHolding(store, "two", () => store.dispatch("another-secret-action", { key }), quiet);
-    onSchedule(store, "* * * * * *", () => undefined, { anywhere: true });
+    onSchedule(store, "* * * * * *", () => undefined, { name: "report", anywhere: true });
     await cluster.clock.advance(2_000);
     expect(told("client", "JobEnded")).toContainEqual(
       expect.objectContaining({ name: "two", error: "KeyReusedError" }),

@@ -56,7 +56,7 @@ describe("a long `advance`", () => {
     };
     for (const store of cluster.members) onSchedule(store, "0 3 * * *", job("leader"), { clock, onError });
     for (const store of [await cluster.connect(), await cluster.connect()])
-      onSchedule(store, "30 4 * * *", job("anywhere"), { anywhere: true, onError });
+      onSchedule(store, "30 4 * * *", job("anywhere"), { name: "nightly", anywhere: true, onError });
     await cluster.advance(2 * DAY);
     expect(runs).toEqual(["leader 02T03:00:00", "anywhere 02T04:30:00", "leader 03T03:00:00", "anywhere 03T04:30:00"]);
     expect(onError).not.toHaveBeenCalled();

@@ -80,6 +80,8 @@ export interface ScheduleOptions extends JobOptions {
 
 /** The options of a schedule that runs under a lock. */
 export interface AnywhereOptions extends ScheduleOptions {
+  /** The schedule's key in the replicated state, 1 to 200 characters. All processes with this name share its slots. */
+  readonly name: string;
   /**
    * Runs the job in whichever process holds the lock `schedule/<name>`, instead of on the leader. A remote store needs
    * this option.
@@ -108,11 +110,10 @@ const ATTEMPT_MS = 5_000;
  * called a slot. The leader records the start of a slot in the replicated state, runs the job, and records that the
  * slot is finished. Slots run in order, one at a time. A finished slot never runs again.
  *
- * A slot runs again if its job throws, or if the leader fails before recording the slot as finished. If the job returns
- * normally, the slot counts as finished, even if the signal has aborted. To leave the slot unfinished, the job must
- * throw, for example by calling `signal.throwIfAborted()`. `onError` receives the errors of the job, and a `JobError`
- * when slots are skipped or given up, when a run has kept the next slot waiting for a minute, or when the time zone is
- * ambiguous or the expression has no time in the future.
+ * A slot runs again if its job throws, or if the leader fails before recording the slot as finished. It also runs
+ * again if the job has taken `signal` from its argument, and ends after the abort. `onError` receives the errors of the
+ * job, and a `JobError` when slots are skipped or given up, when a run has kept the next slot waiting for a minute, or
+ * when the time zone is ambiguous or the expression has no time in the future.
  *
  * A run lasts until the promise, Observable, generator or Subscription that the job returns has ended. If the job or its
  * promise returns a function without parameters, the slot is finished at once, and the function is called before the
@@ -150,7 +151,10 @@ export function onSchedule(
   const { name = expression, timeZone = "UTC", anywhere = false, clock } = options ?? {}; // `checked` refuses null
   const slots = new Slots(expression, timeZone);
   const problems = anywhere ? storeProblems(source, job) : leaderProblems(source, job, options);
-  if (!isScheduleName(name))
+  if (anywhere && options.name === undefined) {
+    const allowed = `given with \`anywhere\`, because another program may have a job at the same times. A schedule that already runs must take its expression as its name, to keep its progress: name: ${JSON.stringify(expression)}`;
+    problems.push({ option: "name", value: undefined, allowed });
+  } else if (!isScheduleName(name))
     problems.push({ option: "name", value: name, allowed: `1 to ${MAX_NAME_LENGTH} characters` });
   const given = checked(options, SCHEDULE_OPTIONS, problems);
   const locker = anywhere ? lockerOf(source) : null;

@@ -32,6 +32,7 @@ export interface ScheduleSettings extends JobSettings {
 export interface Tenure {
   readonly fencingToken: number;
   readonly signal: AbortSignal;
+  readonly lock?: { readonly signal: AbortSignal; readonly isReleased?: boolean };
 }
 
 /** Where a schedule keeps its progress. */
@@ -242,8 +243,16 @@ export class Schedule<G extends Tenure> {
       controller.abort(context.signal.reason);
     };
     context.signal.addEventListener("abort", abort);
+    const taken = new Set<PropertyKey>();
+    function get(argument: G & Slot, key: PropertyKey): unknown {
+      taken.add(key);
+      return Reflect.get(argument, key);
+    }
     try {
-      await this.endOf(this.job({ ...context, signal: controller.signal }), controller.signal);
+      await this.endOf(this.job(new Proxy({ ...context, signal: controller.signal }, { get })), controller.signal);
+      // A job that could see the abort may have left its work because of it. Any other job has done all its work.
+      const hasLostLock = context.lock?.signal.aborted === true && context.lock.isReleased !== true;
+      if (taken.has("signal") || (taken.has("lock") && hasLostLock)) controller.signal.throwIfAborted();
     } catch (error) {
       abort();
       throw error;

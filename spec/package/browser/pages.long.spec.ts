@@ -177,7 +177,7 @@ describeInBrowser("a remote store in a page", (openTab) => {
       });
       const use = (own: ListStore): Promise<unknown> => {
         own.state.subscribe(() => seen.zones.push(Zone.current.name));
-        rxraft.onSchedule(own, "0 3 * * *", () => undefined, { anywhere: true });
+        rxraft.onSchedule(own, "0 3 * * *", () => undefined, { name: "report", anywhere: true });
         void own.lock("taken");
         return own.lock("free").then(() => own.dispatch("own"));
       };

@@ -1,5 +1,5 @@
 import { firstValueFrom, lastValueFrom, ReplaySubject, Subject } from "rxjs";
-import { ConfigError, cronCoordinator, onSchedule, whileHolding } from "../../../lib/index.js";
+import { type AnywhereOptions, ConfigError, cronCoordinator, onSchedule, whileHolding } from "../../../lib/index.js";
 import { when } from "../../support/served-store.js";
 import type { Clause } from "./stage.js";
 
@@ -61,6 +61,13 @@ export function jobs(test: Clause): void {
     expect([slot, await other.tryLock("schedule/report")]).toEqual([expect.stringMatching(/\.000Z$/), null]);
     await job.stop();
     expect(await other.tryLock("schedule/report")).not.toBeNull();
+  });
+
+  test("onSchedule with anywhere needs a name, and says which one a running schedule has", async ({ store }) => {
+    const start = (options: object) => onSchedule(store, "0 3 * * *", () => undefined, options as AnywhereOptions);
+    expect(() => start({ anywhere: true })).toThrow(ConfigError);
+    expect(() => start({ anywhere: true })).toThrow('name: "0 3 * * *"');
+    await start({ anywhere: true, name: "0 3 * * *" }).stop();
   });
 
   test("cronCoordinator gives each fire to one asker, however late the other comes", async ({ store, other }) => {

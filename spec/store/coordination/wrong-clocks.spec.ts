@@ -62,7 +62,11 @@ describe("a time far ahead of the members' clocks", () => {
     const [wrong, right] = [await cluster.connect(), await cluster.connect()];
     const [runs, errors]: [string[], unknown[]] = [[], []];
     const start = (name: string, { store }: typeof wrong) =>
-      onSchedule(store, "* * * * * *", () => runs.push(name), { anywhere: true, onError: (e) => errors.push(e) });
+      onSchedule(store, "* * * * * *", () => runs.push(name), {
+        name: "tick",
+        anywhere: true,
+        onError: (e) => errors.push(e),
+      });
     wrong.clock.wallOffsetMs = YEAR_MS;
     start("wrong", wrong);
     await cluster.clock.advance(500);

@@ -11,7 +11,7 @@ describe("the jobs of a node that waits to be added", () => {
     const run = (name: string) => () => void runs.add(name);
     const jobs = [
       whileHolding(store, "job", run("job"), options),
-      onSchedule(store, "* * * * * *", run("schedule"), { ...options, anywhere: true }),
+      onSchedule(store, "* * * * * *", run("schedule"), { ...options, name: "schedule", anywhere: true }),
       pipeTransitions(store, "pipe", run("pipe"), options),
       whileLeader(store, run("leader's job"), options),
       onSchedule(store, "* * * * *", run("leader's schedule"), options),

@@ -1,6 +1,8 @@
-import { NEVER } from "rxjs";
+import { once } from "node:events";
+import { firstValueFrom, fromEvent, NEVER, Subject, take } from "rxjs";
 import { KvMachine } from "../../../lib/cli/kv-service/kv-machine.js";
 import {
+  type HoldingSlotContext,
   type Job,
   JobError,
   msgpackCodec,
@@ -101,6 +103,66 @@ describe("a schedule that is stopped during a run", () => {
   it.each([1, 5])("counts the stops against an explicit maxAttempts of %d", async (maxAttempts) => {
     await rollOut(maxAttempts + 1, { maxAttempts });
     expect([attempts, errors]).toEqual([upTo(maxAttempts), ["gaveUp"]]);
+  });
+});
+
+describe("a run that returns after the abort", () => {
+  type Work = (context: HoldingSlotContext, done: Promise<void>) => unknown;
+
+  /** Interrupts the first run, lets it end, and returns the attempts at its slot. */
+  async function attemptsOf(work: Work, interrupt: (job: Job, client: Client) => Promise<void>): Promise<number[]> {
+    const cluster = await StoreCluster.started();
+    const runs: { slot: number; attempt: number }[] = [];
+    const errors: unknown[] = [];
+    const done = new Subject<void>();
+    function run(context: HoldingSlotContext): unknown {
+      runs.push({ slot: context.slot.getTime(), attempt: context.attempt });
+      return runs.length === 1 ? work(context, firstValueFrom(done)) : undefined;
+    }
+    const options = { name: "invoices", anywhere: true, onError: (error: unknown) => errors.push(error) } as const;
+    const client = await cluster.connect({ hasState: false });
+    const job = onSchedule(client.store, "* * * * * *", run, options);
+    await cluster.until(() => runs.length === 1);
+    onSchedule((await cluster.connect({ hasState: false })).store, "* * * * * *", run, options);
+    const interrupted = interrupt(job, client);
+    await cluster.clock.advance(100);
+    done.next();
+    await cluster.run(interrupted);
+    await cluster.clock.advance(8_000);
+    expect(errors).toEqual([]);
+    return runs.filter(({ slot }) => slot === runs[0]?.slot).map(({ attempt }) => attempt);
+  }
+  const stopJob = (job: Job): Promise<void> => job.stop();
+
+  it.each<[string, Work]>([
+    ["a promise", ({ signal }) => once(signal, "abort")],
+    ["a promise that reads the signal late", (context, done) => done.then(() => context.signal.aborted)],
+    ["a promise with a copy of its argument", (context) => once({ ...context }.signal, "abort")],
+    ["a promise of a teardown", ({ signal }) => once(signal, "abort").then(() => () => undefined)],
+    ["an Observable", ({ signal }) => fromEvent(signal, "abort").pipe(take(1))],
+    ["a Subscription", ({ signal }) => fromEvent(signal, "abort").pipe(take(1)).subscribe()],
+    [
+      "a generator",
+      async function* ({ signal }) {
+        yield "first invoice";
+        await once(signal, "abort");
+      },
+    ],
+  ])("is repeated if it has taken the signal, as %s", async (_, work) => {
+    expect(await attemptsOf(work, stopJob)).toEqual([1, 2]);
+  });
+
+  it("is repeated if it has taken the lock, and that has ended", async () => {
+    const work: Work = ({ lock }) => once(lock.signal, "abort");
+    expect(await attemptsOf(work, (_, { store }) => store.stop())).toEqual([1, 2]);
+  });
+
+  it.each<[string, Work]>([
+    ["has not taken the signal", (_, done) => done],
+    ["still holds the lock that it has taken", ({ lock }, done) => done.then(() => lock.held)],
+    ["has released its lock by itself", ({ lock }, done) => done.then(() => lock.release())],
+  ])("is finished if it %s", async (_, work) => {
+    expect(await attemptsOf(work, stopJob)).toEqual([1]);
   });
 });
 
