@@ -1,7 +1,7 @@
 import { OverloadedError } from "../base/errors.js";
 import type { Codec } from "../base/ports.js";
 import { digestOf } from "../base/codec/digest.js";
-import { defaultCommandCodec } from "../base/codec/index.js";
+import { lenientCommandCodec } from "../base/codec/index.js";
 import type { Capacity } from "./coordination/user-counts.js";
 import type { WillOwner, Timer, TimerTable } from "./coordination/timer-table.js";
 import type { LogIndex } from "../core/entry.js";
@@ -46,7 +46,7 @@ export interface EntryContext {
 export class Contexts<A> {
   /** See `Migrator.timelessAt`. */
   timelessAt: LogIndex = 0;
-  private readonly codec = defaultCommandCodec<A>();
+  private readonly codec = lenientCommandCodec<A>();
   /** `payer` is the user whose share the new timers take. Null while no reducer runs. */
   private running: { readonly entryContext: EntryContext; readonly index: LogIndex; readonly payer: string } | null =
     null;

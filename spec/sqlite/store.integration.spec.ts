@@ -6,7 +6,7 @@ import { firstValueFrom, lastValueFrom, map, take, toArray } from "rxjs";
 import { connect, type StoreOf } from "../../lib/remote/client/index.js";
 import { ConfigError, EncodingError, StoppedError, type Store } from "../../lib/index.js";
 import { storeHandler } from "../../lib/ops/http/index.js";
-import { openDatabase, type Sql } from "../../lib/open/sqlite/index.js";
+import { openDatabase, type Sql, type TransactionContext } from "../../lib/open/sqlite/index.js";
 import { long } from "../support/long.js";
 import { recorded } from "../support/recorded.js";
 import { urlOf } from "../support/served-store.js";
@@ -40,6 +40,26 @@ describeWithSqlite("a SQLite store", () => {
     const seed = expect.stringMatching(/^[\w-]{36}$/);
     expect(first).toEqual([[], [{ text: "one", at: expect.any(Number), seed, user: "" }]]);
     expect(others).toEqual([first, first]);
+  });
+
+  it("refuses an instance with a getter in `run` and in a transaction's timer, and takes one without", async () => {
+    class Note {
+      readonly text = "milk";
+    }
+    class Urgent extends Note {
+      get isUrgent(): boolean {
+        return true;
+      }
+    }
+    const transactions = {
+      add: ({ sql }: Context, { text }: Note) => void sql`INSERT INTO notes (text) VALUES (${text})`,
+      remind: ({ at, now }: TransactionContext) => at("reminder", now + 1, ["add", new Urgent()]),
+    };
+    const db = await (await cluster("a")).open("a", { ...PROGRAM, transactions });
+    await expect(db.run("add", new Urgent())).rejects.toThrow(EncodingError);
+    await expect(db.run("remind")).rejects.toThrow("value.1 is an instance of Urgent");
+    await db.run("add", new Note());
+    expect(await db.read(texts)).toEqual(["milk"]);
   });
 
   it("guards a live query like `state`", async () => {

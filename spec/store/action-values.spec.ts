@@ -5,9 +5,11 @@ import {
   MemoryNetwork,
   MemoryStorage,
   openReplicated,
+  type ReducerContext,
   waitFor,
 } from "../../lib/index.js";
 import { ListMachine } from "../support/list-machine.js";
+import { type Program, RolloutCluster } from "../support/rollout-cluster.js";
 import { catchWarnings } from "../support/warnings.js";
 
 const parts = (): {
@@ -21,6 +23,8 @@ const parts = (): {
   storage: new MemoryStorage(),
   transport: new MemoryNetwork().transport(),
 });
+
+afterEach(() => jest.restoreAllMocks());
 
 describe("a codec that encodes each command into the same Buffer", () => {
   it("gets every command into the log, and decodes Buffers", async () => {
@@ -56,6 +60,39 @@ describe("an instance in an action", () => {
     for (const value of [new Secret(), new Map([[1, 2]]), Object.assign(new Error("no"), { code: 1 })])
       await expect(store.dispatch(value)).rejects.toThrow(EncodingError);
     expect(store.state.value).toStrictEqual({ payment: { cents: 250 } });
+  });
+
+  it("may have methods, and stand beside a Date, a Buffer and a Set", async () => {
+    class Refund extends Payment {
+      euros(): number {
+        return this.cents / 100;
+      }
+    }
+    const reducer = (_: unknown, action: unknown): string => JSON.stringify(action);
+    await using store = await openReplicated({ node: parts(), reducer, initial: "" });
+    await store.dispatch([new Refund(), new Date(0), Buffer.from([7]), new Set([1])]);
+    expect(store.state.value).toBe('[{"cents":250},"1970-01-01T00:00:00.000Z",{"0":7},[1]]');
+  });
+
+  it("may have a getter if a reducer gives it to a timer or a will, or a migration does, as in logged entries", async () => {
+    class Price extends Secret {
+      readonly currency = "EUR";
+    }
+    function reducer(all: unknown[], action: unknown, { at, whenGone, now }: ReducerContext): unknown[] {
+      if (action !== "set") return [...all, action];
+      at("soon", now + 1, new Price());
+      at("later", now + 60_000, "old");
+      whenGone("gone", new Price());
+      return all;
+    }
+    const program = { initial: [], reducer, context: true } as unknown as Program;
+    const cluster = await RolloutCluster.started(program, {}, ["a"]);
+    await cluster.dispatch("set");
+    await cluster.settle();
+    const migrations = { 1: { before: reducer, up: (all: unknown[]) => all, timers: () => new Price() } };
+    await cluster.start("a", { ...program, version: 1, migrations });
+    await cluster.settle(90_000);
+    expect(cluster.states).toEqual([[{ currency: "EUR" }, { currency: "EUR" }, { currency: "EUR" }]]);
   });
 });
 

@@ -41,9 +41,19 @@ export function msgpackCodec<T>(): Codec<T> {
 /**
  * The codec of a node without a `commandCodec`. Unlike `msgpackCodec`, it takes an instance of the application's own
  * class as its fields, and a `Set` as an array. That is safe for a command, because every node applies the decoded copy, even the proposer.
+ * It refuses an instance with a getter or `toJSON`, because its public fields may not be its whole content.
  */
 export function defaultCommandCodec<T>(): Codec<T> {
-  return codecOf((value) => kindOfCopied(value) ?? (hasOnlyFields(value) ? "object" : isSet(value) ? "array" : null));
+  return commandCodecOf((value) => hasOnlyFields(value) && !hasGetterOrToJson(value as object));
+}
+
+/** Like `defaultCommandCodec`, but takes those instances too. For applying entries, which must keep their outcome. */
+export function lenientCommandCodec<T>(): Codec<T> {
+  return commandCodecOf(hasOnlyFields);
+}
+
+function commandCodecOf<T>(takesFields: (value: unknown) => boolean): Codec<T> {
+  return codecOf((value) => kindOfCopied(value) ?? (takesFields(value) ? "object" : isSet(value) ? "array" : null));
 }
 
 /** Like `msgpackCodec`, for what a member shows to its clients. The caller limits the bytes; nothing limits the values. */
@@ -54,6 +64,14 @@ export function viewCodec<T>(): Codec<T> {
 /** False for a `Map`, an `Error` and the like, and for an instance whose content is all private. */
 function hasOnlyFields(value: unknown): boolean {
   return Object.prototype.toString.call(value) === "[object Object]" && Object.keys(value as object).length > 0;
+}
+
+/** Searches the object and its classes. `Object.prototype`, of any realm, ends the search. */
+function hasGetterOrToJson(object: object | null): boolean {
+  if (object === null || Object.hasOwn(object, "isPrototypeOf")) return false;
+  for (const key of Object.getOwnPropertyNames(object))
+    if (key === "toJSON" || Object.getOwnPropertyDescriptor(object, key)?.get !== undefined) return true;
+  return hasGetterOrToJson(Object.getPrototypeOf(object) as object | null);
 }
 
 function codecOf<T>(kindOfValue: typeof kindOf, maxValues = MAX_COMMAND_VALUES, grammar = STRICT): Codec<T> {

@@ -5,7 +5,7 @@ import { ConfigError, messageOf } from "../../base/errors.js";
 import { TIMER_EDITS_FORMAT } from "../../base/formats.js";
 import type { Codec } from "../../base/ports.js";
 import type { Warn } from "../../base/warning.js";
-import { defaultCommandCodec } from "../../base/codec/index.js";
+import { lenientCommandCodec } from "../../base/codec/index.js";
 import type { TimerEdit, TimerTable } from "../coordination/timer-table.js";
 import type { LogIndex } from "../../core/entry.js";
 import { checkedState } from "./checked-state.js";
@@ -225,7 +225,7 @@ export class Evolution<S, A> {
       const allowed = `the function with which the cluster has run this migration; put it back. ${START_AFRESH}`;
       throw new ConfigError([{ option, value: undefined, allowed }]);
     }
-    const edit = (): TimerEdit[] => timerEdits(timers.view(), timers.capacity, rewrite, defaultCommandCodec());
+    const edit = (): TimerEdit[] => timerEdits(timers.view(), timers.capacity, rewrite, lenientCommandCodec());
     this.triedTimers = { changedAt, edits: blaming(option, rewrite, edit) };
     return this.triedTimers.edits;
   }

@@ -1,4 +1,4 @@
-import { defaultCommandCodec } from "../../base/codec/index.js";
+import { lenientCommandCodec } from "../../base/codec/index.js";
 import { textOf } from "../../base/errors.js";
 import type { LogId, LogIndex } from "../../core/entry.js";
 import { Journal } from "../coordination/pipes/journal.js";
@@ -21,7 +21,7 @@ export interface Begun<S, A> {
 export class TransitionRecorder<S, A> {
   readonly feed = new TransitionFeed<S, A>();
   readonly journal = new Journal();
-  private readonly codec = defaultCommandCodec<A>();
+  private readonly codec = lenientCommandCodec<A>();
 
   /** @param frozenState returns the present state; undefined if the next action may change that in place. */
   constructor(private readonly frozenState: () => S | undefined) {}

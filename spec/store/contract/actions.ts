@@ -29,6 +29,27 @@ export function actions(test: Clause): void {
     expect(store.state.value).toEqual(['{"text":"first"}', '{"text":"second"}']);
   });
 
+  test("an instance with a getter or toJSON is refused at any depth, and has no effect", async ({ store }) => {
+    class Price {
+      readonly currency = "EUR";
+      readonly #cents = 250;
+      get cents(): number {
+        return this.#cents;
+      }
+    }
+    class Discount extends Price {}
+    class Id {
+      readonly kind = "order";
+      toJSON(): string {
+        return "order 7";
+      }
+    }
+    for (const action of [new Price(), new Discount(), new Id(), { items: [new Set([new Price()])] }])
+      await expect(store.dispatch(action as never)).rejects.toThrow(rx.EncodingError);
+    await expect(store.dispatch({ ids: [new Id()] } as never)).rejects.toThrow("value.ids.0 is an instance of Id");
+    expect(await store.read()).toEqual([]);
+  });
+
   test("a wrong call rejects, and has no effect", async ({ store }) => {
     const signal = AbortSignal.abort(new Error("not now"));
     await expect(store.dispatch(new Map() as never)).rejects.toThrow(rx.EncodingError);
