@@ -24,6 +24,7 @@ import type { LastMigration, Migrations } from "../store/reducer/migrations.js";
 import type { NoQueries, Queries } from "../store/queries/interface.js";
 import { type Probe, type Reduced, type Reducer, storeMachine } from "../store/reducer/replicated-machine.js";
 import type { Hosting } from "../store/sessions/hosting.js";
+import { refuseNewFields } from "../store/reducer/new-fields.js";
 import { sessionCodec } from "../store/sessions/session-codec.js";
 import type { SessionCommand, SessionResult } from "../store/sessions/session-command.js";
 import { type SessionMachineOptions, withSessions } from "../store/sessions/session-machine.js";
@@ -290,7 +291,8 @@ export function openReplicated<S, A, R = never, Q = NoQueries, V extends number 
  *
  * @throws {EncodingError} if there is no `stateCodec` and `initial` is not plain data.
  * @throws {DivergedError} if the replay has led to another state than before, and no other member needs this one's vote.
- * @throws {ConfigError} if an option is wrong, or a migration is missing or fails. Also throws the errors of `start()`.
+ * @throws {ConfigError} if an option is wrong, or a migration fails or is missing, as for a new field of `initial`. Also
+ * throws the errors of `start()`.
  */
 export function openReplicated<S, A, R = never, Q = NoQueries, V extends number = number>(
   options: OpenReplicatedOptions<S, A, R, Q> & LastMigration<S, V>,
@@ -321,7 +323,10 @@ export async function openStore<S, A, R, Q>(
       resultCodec: msgpackCodec<Reduced>(),
       transitions: reduced.transitions,
       standing: () => (reduced.evolution.formOf().isFrozen ? reduced.stored() : { index: reduced.stored().index }),
-      check: () => reduced.evolution.upToDate(reduced.stored().state), // throws if a migration is missing or fails
+      check() {
+        reduced.evolution.upToDate(reduced.stored().state); // throws if a migration is missing or fails
+        refuseNewFields(reduced.evolution, reduced.stored().state);
+      },
     },
   );
   return new ReplicatedStore({ ...parts, reduced, actionCodec: commandCodec, hasSessionCodec: true, random });

@@ -1,4 +1,5 @@
 import { firstValueFrom, take, toArray } from "rxjs";
+import { ConfigError } from "../../../lib/index.js";
 import { long } from "../../support/long.js";
 import { type Program, RolloutCluster } from "../../support/rollout-cluster.js";
 
@@ -9,6 +10,7 @@ interface Todos {
 const add = (state: Todos, text: string): Todos => ({ ...state, todos: [...state.todos, text] });
 const FIRST: Program = { initial: { todos: [] }, reducer: add };
 const WITH_TAGS: Program = { initial: { todos: [], tags: [] }, reducer: add, version: 1, versionOf: () => 0 };
+const WITH_SAMPLE: Program = { ...WITH_TAGS, initial: { todos: ["sample"] } };
 const MILK = { todos: ["milk"] };
 
 const actionsOf = (cluster: RolloutCluster, id: string, count: number) =>
@@ -17,12 +19,12 @@ const actionsOf = (cluster: RolloutCluster, id: string, count: number) =>
 afterEach(() => jest.restoreAllMocks());
 
 describe("`initial` in a new cluster", () => {
-  it("keeps the members equal if it gains a field while one has a snapshot, and asks for a migration", async () => {
+  it("keeps the members equal if it is edited while one has a snapshot, and asks for a migration", async () => {
     const cluster = await RolloutCluster.started(FIRST);
     await cluster.dispatch("milk");
     await cluster.run(cluster.store("a").read());
     await cluster.run(cluster.store("a").node.takeSnapshot());
-    await cluster.rollOut(WITH_TAGS);
+    await cluster.rollOut(WITH_SAMPLE);
     await cluster.settle();
     expect(cluster.states).toEqual([MILK, MILK, MILK]);
     expect(cluster.eventsOf("InitialIgnored").map(({ nodeId }) => nodeId)).toEqual(["a", "b", "c"]);
@@ -108,6 +110,63 @@ describe("`initial` in a new cluster", () => {
   });
 });
 
+describe("a new field of `initial`", () => {
+  type Fields = Readonly<Record<string, unknown>>;
+  const remove = (state: Fields, key: string): Fields =>
+    Object.fromEntries(Object.entries(state).filter(([each]) => each !== key));
+  const initial = { orders: 0, draft: "", note: "", totals: { sales: 0 } };
+  const programWith = (fields: Fields): Program => ({ initial: { ...initial, ...fields }, reducer: remove });
+  async function afterDeleting(keys: readonly string[], ids = ["a"]): Promise<RolloutCluster> {
+    const cluster = await RolloutCluster.started(programWith({}), {}, ids);
+    await cluster.dispatch("no key", ...keys);
+    await cluster.settle();
+    return cluster;
+  }
+
+  it.each([
+    ["tips: initial.tips", { tips: 0 }, []],
+    ["totals: { ...state.totals, tips: initial.totals.tips }", { totals: { sales: 0, tips: 0 } }, []],
+    ["tips: initial.tips, fees: initial.fees", { tips: 0, fees: 0 }, []],
+    ["tips: initial.tips, fees: initial.fees", { tips: 0, fees: 0 }, ["draft"]],
+    ["tips: initial.tips", { tips: 0 }, ["draft", "note"]],
+  ])("fails the start, and shows `%s` for %j, after actions have deleted %j", async (added, fields, deleted) => {
+    const cluster = await afterDeleting(deleted);
+    const start = cluster.start("a", programWith(fields));
+    await expect(start).rejects.toThrow(ConfigError);
+    await expect(start).rejects.toThrow(`1: { before: oldReducer, up: (state) => ({ ...state, ${added} }) }`);
+  });
+
+  it.each([
+    ["unedited", {}],
+    ["with another value", { orders: 1 }],
+    ["with another value of that key", { draft: "new" }],
+    ["with an undefined field", { orders: 1, tips: undefined }],
+  ])("is not a key that an action has deleted, if `initial` is %s", async (_, fields) => {
+    const cluster = await afterDeleting(["draft"]);
+    await cluster.start("a", programWith(fields));
+    expect(cluster.states).toEqual([remove(initial, "draft")]);
+  });
+
+  it("leaves the data to the old program, and to a migration, member by member", async () => {
+    const cluster = await afterDeleting([], ["a", "b", "c"]);
+    await cluster.run(cluster.store("a").node.takeSnapshot());
+    await expect(cluster.start("a", programWith({ tips: 0 }))).rejects.toThrow(ConfigError);
+    await cluster.rollOut(programWith({}), ["a"]);
+    expect(cluster.states).toEqual([initial, initial, initial]);
+
+    const migrations = { 1: { before: remove, up: (state: Fields) => ({ ...state, tips: 0 }) } };
+    const migrating = { ...programWith({ tips: 0 }), version: 1, versionOf: () => 0, migrations };
+    await cluster.rollOut(migrating);
+    await cluster.settle();
+    expect(cluster.states).toEqual(cluster.ids.map(() => ({ ...initial, tips: 0 })));
+
+    await cluster.dispatch("tips");
+    await cluster.rollOut(migrating, ["b"]);
+    const next = cluster.start("a", { ...migrating, ...programWith({ tips: 0, fees: 0 }) });
+    await expect(next).rejects.toThrow("2: { before: oldReducer, up: (state) => ({ ...state, fees: initial.fees }) }");
+  });
+});
+
 describe("`initial` in a cluster that exists", () => {
   const upgraded = async (ids?: string[]) => {
     const cluster = await RolloutCluster.withEarlierLog(FIRST, ["milk"], ids);
@@ -119,8 +178,8 @@ describe("`initial` in a cluster that exists", () => {
   it("no longer matters after the first equal check, also for a new member, which gets the whole log", async () => {
     const cluster = await upgraded();
     await cluster.run(cluster.store("a").node.takeSnapshot());
-    await cluster.rollOut(WITH_TAGS);
-    await cluster.replace("c", WITH_TAGS);
+    await cluster.rollOut(WITH_SAMPLE);
+    await cluster.replace("c", WITH_SAMPLE);
     await cluster.settle();
     expect(cluster.states).toEqual([MILK, MILK, MILK]);
     expect(cluster.eventsOf("StatesDiffer")).toEqual([]);
@@ -130,7 +189,7 @@ describe("`initial` in a cluster that exists", () => {
 
   it("no longer matters on a single node either", async () => {
     const cluster = await upgraded(["a"]);
-    await cluster.start("a", WITH_TAGS);
+    await cluster.start("a", WITH_SAMPLE);
     expect(cluster.states).toEqual([MILK]);
     expect(cluster.warnings).toEqual([expect.stringContaining("ignores its option `initial`")]);
   });
@@ -143,7 +202,7 @@ describe("`initial` in a cluster that exists", () => {
     await cluster.until(() => metrics.value.comparison?.verdict === "equal");
     const equalIndex = metrics.value.comparison?.equalIndex ?? 0;
     await cluster.until(() => metrics.value.applied.index > equalIndex);
-    await cluster.start("c", { ...WITH_TAGS, node: { compare: { strict } } });
+    await cluster.start("c", { ...WITH_SAMPLE, node: { compare: { strict } } });
     await cluster.settle();
     expect(cluster.states).toEqual([MILK, MILK, MILK]);
     expect(cluster.eventsOf("StatesDiffer")).toEqual([]);
@@ -159,8 +218,8 @@ describe("`initial` in a cluster that exists", () => {
       await cluster.clock.advance(7);
     }
     await cluster.run(Promise.all(calls));
-    await cluster.rollOut(WITH_TAGS, ["b"]);
-    expect(Object.keys(cluster.states[1] as Todos)).toEqual(["todos"]);
+    await cluster.rollOut(WITH_SAMPLE, ["b"]);
+    expect((cluster.states[1] as Todos).todos).not.toContain("sample");
     expect((cluster.states[1] as Todos).todos).toHaveLength(1 + calls.length);
   });
 
