@@ -47,8 +47,8 @@ describeWithSqlite("a SQLite store", () => {
       readonly text = "milk";
     }
     class Urgent extends Note {
-      get isUrgent(): boolean {
-        return true;
+      get title(): string {
+        return this.text.toUpperCase();
       }
     }
     const transactions = {
