@@ -38,8 +38,10 @@ export class TimerIndex implements Timers {
   readonly removals = new Subject<number>();
   size = 0;
   private order = new DueOrder();
-  /** The timers that this member can't run, by their rowids. They stand in `order` at the time of their retry. */
+  /** The timers that this member can't run, by their rowids. */
   private parked = new Map<number, Retry>();
+  /** An order of their own lets all other due timers go first, however many retries are due. */
+  private retries = new DueOrder();
   private wills = new Map<LogIndex, { readonly owner: WillOwner; count: number }>();
   private bytes = new UserCounts(DATABASE_TIMER_BYTES);
   private hasChanged = false;
@@ -57,12 +59,13 @@ export class TimerIndex implements Timers {
   }
 
   get nextTime(): number {
-    return this.order.firstTime;
+    return Math.min(this.order.firstTime, this.retries.firstTime);
   }
 
   /** The rowids of the first timers that are due at `now`. */
   due(now: number, limit: number): number[] {
-    return this.order.due(now, limit);
+    const due = this.order.due(now, limit);
+    return due.concat(this.retries.due(now, limit - due.length));
   }
 
   /** Names the limit that so many more bytes of this user would exceed. */
@@ -107,9 +110,9 @@ export class TimerIndex implements Timers {
   }
 
   /** Takes the timers of an index that was read from the rows, and is no longer used. */
-  replaceWith({ size, order, parked, wills, bytes }: TimerIndex): void {
+  replaceWith({ size, order, parked, retries, wills, bytes }: TimerIndex): void {
     this.hasChanged ||= this.size > 0 || size > 0;
-    Object.assign(this, { size, order, parked, wills, bytes });
+    Object.assign(this, { size, order, parked, retries, wills, bytes });
     this.publish();
   }
 
@@ -122,14 +125,14 @@ export class TimerIndex implements Timers {
 
   private enqueueParked(rowid: number, retry: Retry): void {
     this.parked.set(rowid, retry);
-    this.order.add(retry.time, rowid);
+    this.retries.add(retry.time, rowid);
   }
 
-  /** Returns false if the timer is not in the order. */
+  /** Returns false if the timer is in neither order. */
   private dequeue({ rowid, time }: StoredTimer): boolean {
     const retry = this.parked.get(rowid);
     this.parked.delete(rowid);
-    return this.order.delete(retry?.time ?? time, rowid);
+    return retry === undefined ? this.order.delete(time, rowid) : this.retries.delete(retry.time, rowid);
   }
 
   /** Returns the new number of the client's wills. */

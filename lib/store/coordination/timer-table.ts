@@ -130,13 +130,14 @@ export class TimerTable implements Timers {
   readonly fires = new Subject<FireStep>();
   private readonly rows = new Map<string, Row>();
   private readonly queue = new TimerQueue<Row>();
+  /** A queue of their own lets all other due timers go first, however many retries are due. */
+  private readonly parked = new TimerQueue<Row>();
   /** The wills by the id of their client. */
   private readonly wills = new Map<LogIndex, Set<Row>>();
   private readonly bytes: UserCounts;
   private readonly sum = { high: 0, low: 0 };
   private readonly actionCodec = defaultCommandCodec();
   private nextOrder = 0;
-  private parkedCount = 0;
   /** What the running `attempt` has replaced; null outside of one. */
   private replaced: Replaced[] | null = null;
   private hasChanged = false;
@@ -159,11 +160,11 @@ export class TimerTable implements Timers {
   }
 
   get hasParked(): boolean {
-    return this.parkedCount > 0;
+    return this.parked.first !== undefined;
   }
 
   get nextTime(): number {
-    return this.queue.first?.time ?? Infinity;
+    return Math.min(this.queue.first?.time ?? Infinity, this.parked.first?.time ?? Infinity);
   }
 
   /** Undefined if there are no timers. */
@@ -214,8 +215,10 @@ export class TimerTable implements Timers {
 
   /** Gives the parked timers their own times back, so that new code runs them at once. */
   unpark(): void {
-    if (!this.hasParked) return;
-    for (const { retry, ...timer } of this.view()) if (retry !== undefined) this.put(timer.name, this.rowOf(timer));
+    for (const row of [...this.parked]) {
+      const { retry: _, ...timer } = row.timer;
+      this.put(timer.name, this.rowOf(timer));
+    }
   }
 
   /** Runs `work`, and undoes its changes of the table if it throws. */
@@ -274,9 +277,9 @@ export class TimerTable implements Timers {
     return this.wills.get(id)?.values().next().value?.timer.client;
   }
 
-  /** All timers, in the order of firing. */
+  /** All timers in the order of firing, the parked ones last. */
   view(): Timer[] {
-    return Array.from(this.queue, ({ timer }) => timer);
+    return [...this.queue, ...this.parked].map(({ timer }) => timer);
   }
 
   restore(timers: readonly Timer[]): void {
@@ -293,10 +296,11 @@ export class TimerTable implements Timers {
 
   private dueRows(now: number, limit: number): Row[] {
     const due: Row[] = [];
-    for (const row of this.queue) {
-      if (due.length === limit || row.time > now) break;
-      due.push(row);
-    }
+    for (const queue of [this.queue, this.parked])
+      for (const row of queue) {
+        if (due.length === limit || row.time > now) break;
+        due.push(row);
+      }
     return due;
   }
 
@@ -322,23 +326,25 @@ export class TimerTable implements Timers {
     else this.add(row);
   }
 
+  private queueOf({ timer }: Row): TimerQueue<Row> {
+    return timer.retry === undefined ? this.queue : this.parked;
+  }
+
   private add(row: Row): void {
     const { name, user, client } = row.timer;
     this.rows.set(name, row);
-    this.queue.add(row);
+    this.queueOf(row).add(row);
     this.bytes.add(user, bytesOf(row.timer));
     addTo(this.sum, row, 1);
-    if (row.timer.retry !== undefined) this.parkedCount += 1;
     if (client !== undefined) this.wills.set(client.id, (this.wills.get(client.id) ?? new Set<Row>()).add(row));
   }
 
   /** Leaves the row's name in `rows`, because a replacement is faster than a deletion and an insertion. */
   private remove(row: Row): void {
     const { name, user, client } = row.timer;
-    invariant(this.queue.delete(row), () => `the timer ${JSON.stringify(name)} is not in the queue`);
+    invariant(this.queueOf(row).delete(row), () => `the timer ${JSON.stringify(name)} is not in the queue`);
     this.bytes.remove(user, bytesOf(row.timer));
     addTo(this.sum, row, -1);
-    if (row.timer.retry !== undefined) this.parkedCount -= 1;
     if (client === undefined) return;
     const wills = this.wills.get(client.id);
     if (wills?.delete(row) === true && wills.size === 0) this.wills.delete(client.id);

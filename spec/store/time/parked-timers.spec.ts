@@ -63,6 +63,21 @@ describe("a reducer's timer whose exception looks like a bug", () => {
     expect(problemsOf(cluster)).toEqual([[], [], []]);
   });
 
+  it("lets a due timer go first, however many retries are overdue", async () => {
+    const cluster = await RolloutCluster.started(BUGGY, {}, ["a"]);
+    for (let at = 0; at < 20; at += 1) await cluster.dispatch(["plan", `bug ${at}`]);
+    await cluster.dispatch(["plan", "later", 30_000]);
+    await cluster.settle(5_000);
+    await cluster.stop("a");
+    await cluster.settle(60_000);
+    const reducer = jest.fn(buggy);
+    await cluster.start("a", { ...BUGGY, reducer: reducer as never });
+    reducer.mockClear();
+    await cluster.settle(1_000);
+    expect(reducer).toHaveBeenCalledTimes(21);
+    expect(reducer.mock.calls[0]?.[1]).toEqual(["ring", "later"]);
+  });
+
   it("is tried again after a pause that doubles from a second to ten minutes", async () => {
     const cluster = await RolloutCluster.started(BUGGY, {}, ["a"]);
     await cluster.dispatch(["plan", "bug"]);
@@ -177,7 +192,7 @@ describe("the exceptions that park a timer", () => {
   };
 
   it.each<[string, () => unknown]>([
-    ["a missing field", () => (undefined as never)["email"]],
+    ["a missing field", () => (undefined as unknown as { email: string }).email],
     ["invalid JSON", () => JSON.parse("{") as unknown],
     ["an invalid URI", () => decodeURIComponent("%")],
     ["a missing variable", () => new ReferenceError("x is not defined")],
