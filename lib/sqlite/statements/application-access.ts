@@ -1,7 +1,7 @@
 import type { Reading } from "./impure-functions.js";
 import type { Sql } from "../base/program.js";
 import { type Describe, OrmConnection } from "./orm-connection.js";
-import { FOLLOWED, NO_LAST_INSERT } from "./reading.js";
+import { FOLLOWED, NO_COUNTERS } from "./reading.js";
 import { type Execute, tagMaker } from "./execute.js";
 
 /** Gives the application's code its `sql` and its ORM. Both outlast a restore of the database. */
@@ -30,7 +30,7 @@ export class Access {
   /** Runs a query that is answered once, and so may read the clock. */
   once<T>(now: number, query: () => T): T {
     const outer = this.reading;
-    this.reading = { now, counters: NO_LAST_INSERT };
+    this.reading = { now, counters: NO_COUNTERS };
     try {
       return query();
     } finally {

@@ -47,11 +47,10 @@ const MAX_RANDOM_BYTES = 64 << 20;
 /** A statement has called a function that would differ between members. */
 export class ImpureCallError extends Error {}
 
-/** What the functions of these names say of the writes of the running transaction. */
+/** What the functions of these names say of the writes of the running call. Null where only an earlier call can be meant. */
 export interface Counters {
-  readonly changes: number;
-  readonly total_changes: number;
-  /** Null where the caller can only mean the insert of an earlier call. */
+  readonly changes: number | null;
+  readonly total_changes: number | null;
   readonly last_insert_rowid: number | bigint | null;
 }
 
@@ -109,7 +108,8 @@ export function replaceImpureFunctions(
   for (const [name, advice] of Object.entries(REFUSED))
     db.function(name, { varargs: true }, (...args: unknown[]) => {
       const counters = repeatable?.reading()?.counters;
-      if (counters !== undefined && name in counters) return BigInt(counters[name as keyof Counters] ?? refuseRowid());
+      if (counters !== undefined && name in counters)
+        return BigInt(counters[name as keyof Counters] ?? refuseCounter(name));
       if (counters !== undefined && OF_THE_BUILD.test(name)) return original(name, args);
       const instead =
         repeatable !== undefined && advice === RETURNING
@@ -141,9 +141,10 @@ export function isRefusedInWrites(name: string): boolean {
   return Object.hasOwn(REFUSED, name) && !name.startsWith("random");
 }
 
-function refuseRowid(): never {
+function refuseCounter(name: string): never {
+  const field = name === "last_insert_rowid" ? "last_row_id" : "changes";
   throw new Error(
-    "last_insert_rowid() knows only the inserts of its own call, and this call has made none; add RETURNING to the insert, or read `meta.last_row_id` from its result",
+    `${name}() knows only the writes of its own call, and this call has made none; add RETURNING to the write, or read \`meta.${field}\` from its result`,
   );
 }
 

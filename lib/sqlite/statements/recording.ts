@@ -145,7 +145,7 @@ export class Recording {
     const rowid = !mayInsert || changes === 0 ? previous : statement.reader ? this.runner.lastRowid : lastInsertRowid;
     this.counters = {
       changes,
-      total_changes: this.counters.total_changes + changes,
+      total_changes: (this.counters.total_changes ?? 0) + changes,
       last_insert_rowid: rowid === NO_ROWID ? previous : rowid,
     };
   }

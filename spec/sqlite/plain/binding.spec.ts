@@ -174,6 +174,15 @@ describeWithSqlite("a D1 binding", () => {
     await expectRefusal(d1.batch([select, add("y")]), /RETURNING.*meta.last_row_id/);
   });
 
+  it.each(["changes()", "total_changes()"])("gives %s only after a write of the same call", async (counter) => {
+    const select = d1.prepare(`SELECT ${counter} AS n`);
+    const missed = d1.prepare("DELETE FROM notes WHERE text = 'missing'");
+    expect((await d1.batch([add("x"), select]))[1]?.results).toEqual([{ n: 1 }]);
+    expect((await d1.batch([missed, select]))[1]?.results).toEqual([{ n: 0 }]);
+    await expectRefusal(select.first(), /its own call.*meta.changes/);
+    await expectRefusal(d1.batch([select, add("y")]), /its own call.*meta.changes/);
+  });
+
   it("keeps the value of every column, whatever its name, and their order in a batch", async () => {
     const select = d1.prepare(`SELECT 'a' id, 'b' "2025", 'c' "id:1", 'd' "7", 'e' id, 'f' __proto__, 'g' "7"`);
     const row = { "id:2": "a", 2025: "b", "id:1": "c", "7:1": "d", id: "e", ["__proto__"]: "f", 7: "g" };

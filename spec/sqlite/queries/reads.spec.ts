@@ -40,7 +40,7 @@ describeWithSqlite("a statement that only reads", () => {
       await expect(firstValueFrom(followed)).rejects.toThrow("has no time in a followed query");
   });
 
-  it.each(["sqlite_version()", "datetime('now', 'localtime')", "date(lower('NOW'))", "changes()"])(
+  it.each(["sqlite_version()", "datetime('now', 'localtime')", "date(lower('NOW'))"])(
     "may use %s, which a write may not",
     async (call) => {
       using _warnings = catchWarnings(/RXRAFT_LIKELY_BUG/);
@@ -52,14 +52,17 @@ describeWithSqlite("a statement that only reads", () => {
     },
   );
 
-  it("gets last_insert_rowid() only in a transaction, because a query has inserted nothing", async () => {
-    using _warnings = catchWarnings(/RXRAFT_LIKELY_BUG/);
-    await using test = await open();
-    const [db, select] = [test.member("a"), "SELECT last_insert_rowid() AS id"];
-    await expect(db.query("execute", select)).rejects.toThrow(/RETURNING.*meta/);
-    expect(await db.run("execute", select)).toEqual([{ id: 0 }]);
-    await expect(db.run("execute", `INSERT INTO pages ${select}`)).rejects.toThrow(TransactionRefusedError);
-  });
+  it.each(["last_insert_rowid()", "changes()"])(
+    "gets %s only in a transaction, because a query has written nothing",
+    async (counter) => {
+      using _warnings = catchWarnings(/RXRAFT_LIKELY_BUG/);
+      await using test = await open();
+      const [db, select] = [test.member("a"), `SELECT ${counter} AS id`];
+      await expect(db.query("execute", select)).rejects.toThrow(/RETURNING.*meta/);
+      expect(await db.run("execute", select)).toEqual([{ id: 0 }]);
+      await expect(db.run("execute", `INSERT INTO pages ${select}`)).rejects.toThrow(TransactionRefusedError);
+    },
+  );
 
   it.each([
     ["INSERT INTO tags VALUES ('old') ON CONFLICT DO UPDATE SET name = name", 500],

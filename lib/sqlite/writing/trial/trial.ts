@@ -29,7 +29,7 @@ import { type Circumstances, type Effect, TIMER_WRITES, type TriedMigration } fr
 import { requireFinished } from "../../statements/orm-connection.js";
 import { RebuildLosses } from "../../migrations/checks/rebuild-losses.js";
 import { hasOnlySeeds } from "../../migrations/checks/seeds.js";
-import { NO_LAST_INSERT, NO_WRITES } from "../../statements/reading.js";
+import { NO_COUNTERS, NO_WRITES } from "../../statements/reading.js";
 import { Recording } from "../../statements/recording.js";
 import { mayDefer, runStatements } from "./sql-batch.js";
 import { StoppedWrites } from "../../migrations/checks/stopped-writes.js";
@@ -240,7 +240,7 @@ export class Trial {
     this.checkOpen();
     const { runner, sql, slow } = this.place;
     const { timerBytes } = this;
-    const counters = action.length === 0 ? NO_LAST_INSERT : NO_WRITES;
+    const counters = action.length === 0 ? NO_COUNTERS : NO_WRITES;
     const recording = new Recording(runner, circumstances, this.maxEntryBytes, slow, counters);
     const { now, seed, schema, sqlite, format } = recording.entry;
     const effect = ({ texts, writes }: Pick<Effect, "texts" | "writes">, outcome: Reduced): Effect => {
