@@ -123,8 +123,14 @@ async function checkStore(folder, expected, stores) {
   }
   for (const store of stores) assert.equal(show(await read(store)), state, `the state of ${store.node.id}`);
   const [first] = stores;
-  if (actions !== undefined)
-    await firstValueFrom(first.actions({ from: actions.from }).pipe(skip(actions.count - 1), timeout(PATIENCE_MS)));
+  if (actions !== undefined) {
+    // The log may begin before the snapshot, but the outcomes of those actions are not known.
+    const source =
+      actions.from > first.metrics.value.snapshot.index
+        ? first.actions.bind(first)
+        : first.node.committed.bind(first.node);
+    await firstValueFrom(source({ from: actions.from }).pipe(skip(actions.count - 1), timeout(PATIENCE_MS)));
+  }
   for (const [name, slot] of Object.entries(schedules)) {
     const { value } = await first.node.propose({ type: "openSchedule", name, slot: 1 });
     assert.equal(value.slot, slot, `the slot of ${name}`);

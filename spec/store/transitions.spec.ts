@@ -1,5 +1,12 @@
-import { map, type Observable, retry, switchMap, take } from "rxjs";
-import { ActionRefusedError, msgpackCodec, ofType, type ReducerContext, type Transition } from "../../lib/index.js";
+import { firstValueFrom, map, type Observable, retry, switchMap, take } from "rxjs";
+import {
+  ActionRefusedError,
+  msgpackCodec,
+  ofType,
+  type ReducerContext,
+  StorageError,
+  type Transition,
+} from "../../lib/index.js";
 import { Refusals } from "../../lib/store/sessions/refusals.js";
 import { openTestStores } from "../../lib/testing/index.js";
 import { long } from "../support/long.js";
@@ -247,6 +254,21 @@ describe("a refused action", () => {
     expect(replayed.notes).toStrictEqual(live.notes);
   });
 
+  test("makes `actions()` fail once a snapshot has hidden it, with an index from which it works", async () => {
+    await using cluster = await openTestStores(ACCOUNT);
+    const { index } = await cluster.member("a").dispatch(80);
+    await expect(cluster.member("a").dispatch(80)).rejects.toThrow("no funds");
+    await cluster.member("a").node.takeSnapshot();
+    const store = await cluster.restart("a");
+    const firstFrom = (from: number) => firstValueFrom(store.actions({ from }));
+    const failure = await firstFrom(index).catch((error: unknown) => error);
+    expect(failure).toBeInstanceOf(StorageError);
+    const from = Number(/before index (\d+) were refused/.exec(String(failure))?.[1]);
+    await expect(store.dispatch(90)).rejects.toThrow("no funds");
+    expect(await firstFrom(from)).toMatchObject({ action: 90, refusal: "no funds" });
+    await expect(firstFrom(index)).rejects.toThrow(StorageError);
+  });
+
   test("is remembered with the beginning of its message, until 8 MiB of later ones have come", () => {
     const refusals = new Refusals();
     const outcome = { ok: false, message: "x".repeat(1 << 20) } as const;
@@ -257,5 +279,7 @@ describe("a refused action", () => {
       1_000,
       1_000,
     ]);
+    for (let index = 1; index <= 10_000; index += 1)
+      expect(refusals.isForgotten(index, 0)).toBe(refusals.at(index) === undefined);
   });
 });

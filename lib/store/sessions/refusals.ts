@@ -19,9 +19,21 @@ export class Refusals {
   /** Goes on where the last drop has ended. A new iterator would pass all deleted rows again. */
   private oldest: Iterator<[LogIndex, string]> | null = null;
   private bytes = 0;
+  /** No refusal from this index on is missing. Infinity before the first batch. */
+  knownFrom: LogIndex = Infinity;
 
-  /** @param isAction false for a command that nobody has dispatched. */
-  constructor(private readonly isAction: (command: unknown) => boolean = () => true) {}
+  /**
+   * @param isAction false for a command that nobody has dispatched.
+   * @param hasOutcome true for a command that says itself whether it was refused.
+   */
+  constructor(
+    private readonly isAction: (command: unknown) => boolean = () => true,
+    private readonly hasOutcome: (command: unknown) => boolean = () => false,
+  ) {}
+
+  isForgotten(index: LogIndex, command: unknown): boolean {
+    return index < this.knownFrom && this.isAction(command) && !this.hasOutcome(command);
+  }
 
   at(index: LogIndex): string | undefined {
     return this.messages.get(index);
@@ -29,6 +41,7 @@ export class Refusals {
 
   /** Returns how many actions of the batch were refused. */
   noteBatch(entries: readonly Committed<unknown>[], outcomes: readonly Reduced[]): number {
+    if (this.knownFrom === Infinity) this.knownFrom = entries[0]?.index ?? Infinity;
     let count = 0;
     for (let at = 0; at < entries.length; at += 1) {
       const outcome = outcomes[at] as Reduced;
@@ -45,6 +58,7 @@ export class Refusals {
     this.messages.clear();
     this.oldest = null;
     this.bytes = 0;
+    this.knownFrom = Infinity;
   }
 
   private add(index: LogIndex, message: string): void {
@@ -54,6 +68,7 @@ export class Refusals {
     while (this.bytes > MAX_BYTES) {
       const [first, dropped] = (this.oldest ??= this.messages.entries()).next().value as [LogIndex, string];
       this.messages.delete(first);
+      this.knownFrom = first + 1;
       this.bytes -= bytesOf(dropped);
     }
   }

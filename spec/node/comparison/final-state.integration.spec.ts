@@ -1,7 +1,15 @@
 import { copyFileSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { firstValueFrom, take, toArray } from "rxjs";
-import { DivergedError, MemoryDisk, MemoryNetwork, MemoryStorage, openReplicated, type RaftEvent } from "rxraft";
+import {
+  DivergedError,
+  MemoryDisk,
+  MemoryNetwork,
+  MemoryStorage,
+  openReplicated,
+  type RaftEvent,
+  StorageError,
+} from "rxraft";
 import { FileStorage } from "../../../lib/node/storage/file.js";
 import { recoverAddresses, recoverLostMajority } from "../../../lib/ops/recovery/index.js";
 // Compiles the code of the worker thread now, and not during the first test.
@@ -55,7 +63,7 @@ describe.each([
   it("keeps its past through an edit and its rollback, and says so once for each", async () => {
     const edited = await open(2);
     expect(edited.state.value).toEqual(BOOKED);
-    expect(await refusalsOf(edited)).not.toContain("taken");
+    await expect(refusalsOf(edited)).rejects.toThrow(StorageError); // the refusals of its replay are not the true ones
     await edited.dispatch(["ann", "d3"]);
     await edited.stop();
     for (const limit of [2, 1, 1]) {
