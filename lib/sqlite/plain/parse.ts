@@ -1,6 +1,7 @@
 /** Checks a statement of plain SQL by its text. SQLite can't be asked yet, because this member's schema may be behind. */
 import { SchemaChangeError } from "../text/export-script.js";
 import type { Directive } from "../base/plain-sql.js";
+import { PASTED } from "../text/pasting.js";
 import { unquoted } from "../text/schema.js";
 import { beginningOf, createsIfMissing, tokensOf, wordsOf } from "../text/syntax.js";
 
@@ -34,9 +35,6 @@ const WRITES = ["INSERT", "REPLACE", "UPDATE", "DELETE"];
 const OF_TRANSACTIONS = ["BEGIN", "COMMIT", "END", "ROLLBACK", "SAVEPOINT", "RELEASE"];
 const OF_THE_SCHEMA = ["CREATE", "ALTER", "DROP", "ANALYZE", "REINDEX"];
 
-/** An unquoted word with a character from a chat or a word processor. SQLite would take it for a part of a name. */
-const PASTED = /^[^'"`[]*?[\u00a0\u2000-\u200b\u202f‘’“”]/;
-
 /** These take the name of a table or an index. */
 const REPORTS = /^(TABLE_(X?INFO|LIST)|INDEX_(X?INFO|LIST)|FOREIGN_KEY_(LIST|CHECK)|(INTEGRITY|QUICK)_CHECK)$/;
 /** With an argument, these would change something. */
@@ -50,7 +48,9 @@ export function parse(text: string): Parsed {
     throw new Error("the statement has a zero or half a surrogate pair, which SQLite would not get as it is");
   const { pasted, hasQuestionMark, hasDollarNumber, hasNamedParameter, hasHiddenWrite, numbered } = scan(text);
   if (pasted !== undefined)
-    throw new Error(`the statement has a typographic quote or space, in ${pasted.slice(0, 40)}; type a plain one`);
+    throw new Error(
+      `the statement has a typographic or invisible character, in ${pasted.slice(0, 40)}; type a plain one`,
+    );
   const verb = verbOf(text);
   const directive = directiveOf(verb, text);
   if (directive !== undefined) return { text, writes: false, numbered, directive };

@@ -83,6 +83,10 @@ export function normalized(text: string): string {
   return kept.join(" ");
 }
 
+export function* lineCommentsOf(text: string): Generator<RegExpExecArray> {
+  for (const match of text.matchAll(TOKENS)) if (match[0].startsWith("--")) yield match;
+}
+
 export function hasWord(text: string, isWanted: (word: string) => boolean): boolean {
   for (const word of wordsOf(text)) if (isWanted(word)) return true;
   return false;

@@ -63,17 +63,17 @@ describeWithSqlite("the schema of openDatabase", () => {
   });
 
   it("only warns of such a migration in a new cluster, and lets further migrations follow", async () => {
-    await using test = await open(FIRST, INDEX);
-    await test.member("a").migrate(2);
+    await using test = await open(FIRST, INDEX, "");
+    await test.member("a").migrate(3);
     expect(warnings).toEqual([expect.stringMatching(/^RXRAFT_SQL_HAZARD: the table users .* by_month/)]);
-    await (await test.restart("a", { migrations: [FIRST, INDEX, "ALTER TABLE users ADD name"] })).migrate(3);
+    await (await test.restart("a", { migrations: [FIRST, INDEX, "", "ALTER TABLE users ADD name"] })).migrate(4);
   });
 
-  it.each([1, 2])("only warns of it if migrations wrote all rows, with a restart after migration %d", async (count) => {
-    const migrations = [`${FIRST}; INSERT INTO users DEFAULT VALUES`, INDEX];
+  it.each([1, 3])("only warns of it if migrations wrote all rows, with a restart after migration %d", async (count) => {
+    const migrations = [`${FIRST}; INSERT INTO users DEFAULT VALUES`, INDEX, ""];
     await using test = await open(...migrations.slice(0, count));
     await test.member("a").migrate(count);
-    await (await test.restart("a", { migrations })).migrate(2);
+    await (await test.restart("a", { migrations })).migrate(3);
     expect(warnings).toContainEqual(expect.stringMatching(/^RXRAFT_SQL_HAZARD/));
   });
 

@@ -4,6 +4,7 @@ import { openTestDatabases } from "../../../lib/testing/index.js";
 import { clusters } from "../members.js";
 import { describeWithSqlite } from "../support.js";
 import { execute } from "../databases.js";
+import { expectRefusal } from "../refusals.js";
 
 const TABLES = `
   CREATE TABLE teams (id INTEGER PRIMARY KEY);
@@ -53,6 +54,7 @@ describeWithSqlite("a migration that would stop writes", () => {
       ["DROP TABLE audit; DROP TABLE teams; CREATE TABLE Audit (what); CREATE TABLE Teams (id PRIMARY KEY)"],
     ],
     ["a table that the next migration brings", AUDITED, ["DROP TABLE audit", "CREATE TABLE audit (what)"]],
+    ["the drop of a table and its trigger", AUDITED, ["DROP TABLE audit; DROP TRIGGER t"]],
     ["a generated column", AUDITED, ["ALTER TABLE users ADD twice AS (2 * n)"]],
     ["a fault that was there before", "CREATE TRIGGER d AFTER DELETE ON users BEGIN SELECT typo; END", [CHECK]],
     ["a writable view", VIEW, ["CREATE TRIGGER v INSTEAD OF INSERT ON clock BEGIN SELECT 1; END"]],
@@ -85,11 +87,22 @@ describeWithSqlite("a migration that would stop writes", () => {
     ["changes() differs", "", trigger("changes()")],
     ["can't use raft_migrations", "", trigger("(SELECT count(*) FROM raft_migrations)")],
     ["the missing table teams", "", "DROP TABLE teams"],
-  ])("is warned of if the application may not need them: %s", async (reason, first, second) => {
-    await using test = await inUse(first, second);
-    await test.member("a").run("execute", "SELECT 1");
-    expect(warnings).toEqual([expect.stringMatching(/^RXRAFT_SQL_HAZARD: after migration 2, \w+ fails on users/)]);
-    expect(warnings[0]).toContain(reason);
+  ])("is refused if a trigger or a foreign key would fail: %s", async (reason, first, second) => {
+    await using test = await inUse(first, second, "");
+    const migrated = test.member("a").migrate(2);
+    await expectRefusal(migrated, /migration 2 has changed nothing: \w+ fails on users/);
+    await expect(migrated).rejects.toThrow(reason);
+    await (await test.restart("a", { migrations: [TABLES + first] })).run("execute", UPDATE);
+  });
+
+  it("is refused as the last of a new cluster, and only warned of once another follows", async () => {
+    await using test = await open(TABLES);
+    const migrations = [TABLES, "DROP TABLE teams"];
+    await expectRefusal((await test.restart("a", { migrations })).migrate(2), /missing table teams.*append another/);
+    await (await test.restart("a", { migrations: [...migrations, ""] })).migrate(3);
+    expect(warnings).toContainEqual(
+      expect.stringMatching(/^RXRAFT_SQL_HAZARD: after migration 2, INSERT fails on users/),
+    );
   });
 
   it("is not looked for in unrelated tables, which would slow down a long list of migrations", async () => {
@@ -110,7 +123,7 @@ describeWithSqlite("a migration that would stop writes", () => {
     const first = TABLES + trigger("datetime('now')");
     await using test = await open(first);
     await test.advance(5_000);
-    const db = await test.restart("a", { migrations: [first, CHECK] });
+    const db = await test.restart("a", { migrations: [first, CHECK, ""] });
     await db.run("execute", "DELETE FROM users");
     expect(warnings).toEqual([expect.stringMatching(/^RXRAFT_SQL_HAZARD: the trigger t has 'now'/)]);
   });

@@ -1,10 +1,11 @@
 import type Database from "better-sqlite3";
-import { d1Of, TransactionRefusedError } from "../../../lib/open/sqlite/index.js";
+import { d1Of } from "../../../lib/open/sqlite/index.js";
 import { restoreBackup, saveBackup } from "../../../lib/ops/recovery/index.js";
 import { WriteGuard } from "../../../lib/sqlite/statements/write-guard.js";
 import { openTestDatabases } from "../../../lib/testing/index.js";
 import { execute } from "../databases.js";
 import { clusters } from "../members.js";
+import { expectRefusal } from "../refusals.js";
 import { describeWithSqlite } from "../support.js";
 
 const TABLES = "CREATE TABLE t (n UNIQUE); CREATE VIRTUAL TABLE ln USING fts5(text)";
@@ -20,11 +21,6 @@ const IN_THE_SCHEMA = {
 };
 
 const open = (...migrations: string[]) => openTestDatabases({ ids: ["a"], migrations, transactions: { execute } });
-
-async function expectRefusal(call: Promise<unknown>, reason: RegExp): Promise<void> {
-  await expect(call).rejects.toThrow(TransactionRefusedError);
-  await expect(call).rejects.toThrow(reason);
-}
 
 describeWithSqlite("SQLite's inexact functions", () => {
   const cluster = clusters();

@@ -1,7 +1,8 @@
-/** Finds the indexes and triggers that a table rebuild drops by accident. Only trials ask, and only for a warning. */
+/** Finds the indexes and triggers that a table rebuild drops by accident. Only trials ask. */
 import type { Database } from "../../base/driver.js";
 import { type Definition, definitionsOf, unquoted } from "../../text/schema.js";
 import { beginningOf, hasWord, statementsOf, wordsOf } from "../../text/syntax.js";
+import type { Hazard } from "./schema-faults.js";
 
 interface Index {
   readonly name: string;
@@ -18,13 +19,13 @@ interface Table {
 /** The keys of `tables` and the names of columns are in capitals, like the words of `wordsOf`. */
 interface Schema {
   readonly definitions: readonly Definition[];
-  /** Only those that the migration names. */
+  /** The tables that the migration names, and the views. */
   readonly tables: ReadonlyMap<string, Table>;
 }
 
 /** Make it before the migration runs. */
 export class RebuildLosses {
-  /** Null if the migration drops no table. */
+  /** Null if the migration drops no table and no view. */
   private readonly before: Schema | null;
 
   constructor(
@@ -32,19 +33,20 @@ export class RebuildLosses {
     private readonly text: string,
     private readonly laterMigrations: readonly string[],
   ) {
-    const dropsTable = /\bdrop\b/i.test(text) && droppedBy(text, "TABLE").length > 0;
-    this.before = dropsTable ? schemaOf(db, text) : null;
+    const mayRebuild = /\bdrop\b/i.test(text) && ["TABLE", "VIEW"].some((type) => droppedBy(text, type).length > 0);
+    this.before = mayRebuild ? schemaOf(db, text) : null;
   }
 
-  /** Call it right after the migration. Returns what to warn of, or null. */
-  check(): string | null {
+  /** Call it right after the migration. The loss of an index that is not unique only slows queries down. */
+  check(): Hazard[] {
     const { before } = this;
-    if (before === null) return null;
+    if (before === null) return [];
     const after = schemaOf(this.db, this.text);
     const lost = before.definitions.filter((each) => isLost(each, before, after) && !this.isHandled(each));
-    if (lost.length === 0) return null;
+    if (lost.length === 0) return [];
     const names = lost.map(({ type, name, table }) => `the ${type} ${name} of ${table}`).join(" and ");
-    return `the schema lacks ${names}, because a table rebuild drops the indexes and triggers of the old table. In a new migration, create each again, or confirm its removal with DROP INDEX IF EXISTS or DROP TRIGGER IF EXISTS`;
+    const message = `the schema lacks ${names}, because a rebuild drops the indexes and triggers of the old table. Create each again, or confirm its removal with DROP INDEX IF EXISTS or DROP TRIGGER IF EXISTS`;
+    return [{ message, isRefused: lost.some(({ sql }) => !sql.startsWith("CREATE INDEX")) }];
   }
 
   private isHandled({ type, name }: Definition): boolean {
@@ -84,8 +86,8 @@ function mentions(sql: string, names: readonly string[]): boolean {
 }
 
 function replaces(other: Index, old: Index): boolean {
-  if (old.isUnique && (!other.isUnique || other.columns.length > old.columns.length)) return false;
-  return old.columns.every((column, at) => other.columns[at] === column);
+  if (!old.isUnique) return old.columns.every((column, at) => other.columns[at] === column);
+  return other.isUnique && other.columns.length > 0 && other.columns.every((column) => old.columns.includes(column));
 }
 
 function verbOf(trigger: Definition): string | undefined {
@@ -105,7 +107,10 @@ function schemaOf(db: Database, migration: string): Schema {
   const tables = definitions.filter(
     ({ name, sql }) => sql.startsWith("CREATE TABLE") && text.includes(name.toUpperCase()),
   );
-  return { definitions, tables: new Map(tables.map(({ name }) => [name.toUpperCase(), tableOf(db, name)])) };
+  const shapes = new Map(tables.map(({ name }) => [name.toUpperCase(), tableOf(db, name)]));
+  for (const { type, name } of definitions)
+    if (type === "view") shapes.set(name.toUpperCase(), { columns: [], indexes: [] }); // it may have triggers
+  return { definitions, tables: shapes };
 }
 
 function tableOf(db: Database, table: string): Table {

@@ -15,16 +15,20 @@ import { quoted, wordsOf } from "../../text/syntax.js";
 import { storedColumnsOf } from "./seeds.js";
 import { WriteGuard } from "../../statements/write-guard.js";
 
-export interface SchemaFault {
+/** What is wrong after a migration. */
+export interface Hazard {
+  readonly message: string;
+  /** False if a healthy program may have it, which then only gets a warning. */
+  readonly isRefused: boolean;
+  /** True if `EffectsMachine.warnOfSchema` finds it too. */
+  readonly isWarnedOf?: boolean;
+}
+
+export interface SchemaFault extends Hazard {
   /** Is the same for this fault in another schema. */
   readonly key: string;
   /** The table or view whose writes fail. */
   readonly table: string;
-  readonly message: string;
-  /** True for a time that plain SQLite would give. The application may never make the writes that other faults stop. */
-  readonly isRefused: boolean;
-  /** True if `EffectsMachine.warnOfSchema` finds it too. */
-  readonly isWarnedOf?: boolean;
 }
 
 const VERBS = ["INSERT", "UPDATE", "DELETE"] as const;
@@ -98,7 +102,7 @@ function failingWrites(db: Database, definitions: readonly Definition[]): Schema
     const problem = verb === undefined ? null : problemOf(db, (guard ??= new WriteGuard(db)), verb, table);
     if (problem === null) return [];
     const message = `${verb} fails on ${table} (${problem}); correct or drop the trigger or default that causes it`;
-    return { key: `${verb} ${table.toLowerCase()}`, table, message, isRefused: false };
+    return { key: `${verb} ${table.toLowerCase()}`, table, message, isRefused: true };
   });
 }
 
@@ -143,6 +147,6 @@ function missingParents(db: Database): SchemaFault[] {
     key: `parent ${child.toLowerCase()}`,
     table: child,
     message: `INSERT fails on ${child}, whose foreign key needs the missing table ${parent}; keep that table, or remove the key`,
-    isRefused: false,
+    isRefused: true,
   }));
 }

@@ -1,10 +1,9 @@
-/** Refuses a migration, or warns of it, if a table that works would reject writes afterwards. Only trials ask. */
+/** Finds the tables that work before a migration, and reject writes after it. Only trials ask. */
 import { codeOf } from "../../base/driver.js";
 import { definitionsOf } from "../../text/schema.js";
 import type { TriedMigration } from "../../entries/effects.js";
 import { failureOf } from "../../statements/recording.js";
 import { type SchemaFault, schemaFaultsIn } from "./schema-faults.js";
-import { hasOnlySeeds } from "./seeds.js";
 import type { StatementRunner } from "../../statements/runner.js";
 
 /** Make it before the migration runs. */
@@ -30,34 +29,13 @@ export class StoppedWrites {
   }
 
   /**
-   * Call it at the end of the trial, because it may run later migrations. Returns what to warn of, or null. A new or
-   * restored cluster may be repeating a migration that an earlier release has accepted, so it refuses none.
-   * @throws if the migration takes the time from a default or a trigger of a database that is in use.
+   * Call it at the end of the trial: it runs the later migrations, which may have been written to mend this one. One
+   * that fails mends nothing, and is refused in its turn.
    */
-  check(followsRestore: boolean): string | null {
-    const { runner, entry, migrations } = this;
-    const found = this.newFaults();
-    if (found.length === 0) return null;
-    const mayRefuse =
-      !followsRestore &&
-      found.some(({ isRefused }) => isRefused) &&
-      !hasOnlySeeds(runner, entry, migrations.slice(0, entry.schema + 1));
-    const lasting = this.neverMended(found);
-    const refused = lasting.find(({ isRefused }) => isRefused);
-    if (mayRefuse && refused !== undefined) throw new Error(`afterwards, ${refused.message}`);
-    return lasting.find(({ isWarnedOf }) => !isWarnedOf)?.message ?? null;
-  }
-
-  private newFaults(): SchemaFault[] {
-    return schemaFaultsIn(this.runner.db, this.affected).filter(
-      ({ key, table }) => this.oldNames.has(table.toLowerCase()) && !this.oldFaults.has(key),
-    );
-  }
-
-  /** A later migration may have been written to mend this one. One that fails mends nothing, and is refused in its turn. */
-  private neverMended(found: SchemaFault[]): SchemaFault[] {
-    let left = found;
+  check(): SchemaFault[] {
+    let left = this.newFaults();
     for (const text of this.migrations.slice(this.entry.schema + 1)) {
+      if (left.length === 0) break;
       try {
         this.runner.runScript(text, this.entry);
       } catch (error) {
@@ -66,8 +44,13 @@ export class StoppedWrites {
       }
       const keys = new Set(this.newFaults().map(({ key }) => key));
       left = left.filter(({ key }) => keys.has(key));
-      if (left.length === 0) break;
     }
     return left;
+  }
+
+  private newFaults(): SchemaFault[] {
+    return schemaFaultsIn(this.runner.db, this.affected).filter(
+      ({ key, table }) => this.oldNames.has(table.toLowerCase()) && !this.oldFaults.has(key),
+    );
   }
 }

@@ -22,12 +22,14 @@ import { invoke } from "../../base/invoke.js";
 import { problemIn } from "../../migrations/checks/leftovers.js";
 import type { SqlBatch } from "../../base/plain-sql.js";
 import type { AnyTransactions, TransactionContext } from "../../base/program.js";
+import { pastingIn } from "../../text/pasting.js";
 import { definitionsOf, inexactCallIn } from "../../text/schema.js";
 import { type ApplyContext, repeatWrites } from "../../applying/apply.js";
 import { deferForeignKeys, Deferral, isOfForeignKey } from "../../statements/deferred-foreign-keys.js";
 import { type Circumstances, type Effect, TIMER_WRITES, type TriedMigration } from "../../entries/effects.js";
 import { requireFinished } from "../../statements/orm-connection.js";
 import { RebuildLosses } from "../../migrations/checks/rebuild-losses.js";
+import type { Hazard } from "../../migrations/checks/schema-faults.js";
 import { hasOnlySeeds } from "../../migrations/checks/seeds.js";
 import { NO_COUNTERS, NO_WRITES } from "../../statements/reading.js";
 import { Recording } from "../../statements/recording.js";
@@ -170,7 +172,7 @@ export class Trial {
   /**
    * Must be the first step of a trial, and ends it.
    * @param followsRestore true if the member has started from a backup. The migration may then be an old one that the
-   * cluster repeats, so its inexact functions and the writes that it stops are only `hazards`.
+   * cluster repeats, so its `hazards` are only warned of.
    * @throws {ActionRefusedError} if the migration fails. Also throws like `call`.
    */
   migrate(text: string, followsRestore = false): Tried & { readonly hazards: readonly string[] } {
@@ -186,9 +188,13 @@ export class Trial {
         this.runMigration(entry);
         this.admission.admit();
         const timers = this.timerEdits();
-        const inexact = inexactCallIn(text);
-        if (inexact !== null && !followsRestore) this.refuseIfNew(entry, inexact);
-        const hazards = [inexact, losses.check(), stopped.check(followsRestore)].filter((hazard) => hazard !== null);
+        const mistakes = [pastingIn(text), inexactCallIn(text)].filter((message) => message !== null);
+        const found: Hazard[] = mistakes.map((message) => ({ message, isRefused: true }));
+        found.push(...losses.check(), ...stopped.check());
+        this.end();
+        const refused = found.find(({ isRefused }) => isRefused);
+        if (refused !== undefined && !followsRestore) this.refuseIfNew(entry, refused.message);
+        const hazards = [...new Set(found.filter(({ isWarnedOf }) => !isWarnedOf).map(({ message }) => message))];
         return { entry: timers.length === 0 ? entry : { ...entry, timers }, hazards };
       } catch (error) {
         this.throwIfLocal(error);
@@ -353,19 +359,25 @@ export class Trial {
     const { runner, tables } = this.place;
     const { db } = runner;
     const [before, ownDefinitions] = [definitionsOf(db), tables.definitions];
-    runner.runScript(entry.text, entry, (statement) => {
-      if (/\b(raft|dbstat)/i.test(statement)) new WriteGuard(db).admitInMigration(statement);
-    });
+    try {
+      runner.runScript(entry.text, entry, (statement) => {
+        if (/\b(raft|dbstat)/i.test(statement)) new WriteGuard(db).admitInMigration(statement);
+      });
+    } catch (cause) {
+      this.throwIfLocal(cause);
+      const pasting = pastingIn(entry.text);
+      throw pasting === null ? cause : new Error(`${reasonOf(cause)}; ${pasting}`, { cause });
+    }
     if (tables.definitions !== ownDefinitions) throw new Error("it changes a table of rxraft");
     new WriteGuard(db).rowidCheckOf()();
     const problem = problemIn(db, { text: entry.text, before });
     if (problem !== null) throw new Error(problem);
   }
 
-  /** Call it after `runMigration`. A new cluster may be repeating a list that has shipped, so it refuses only the last. */
+  /** Call it after `end`. A new cluster may be repeating a list that has shipped, so it refuses only the last. */
   private refuseIfNew(entry: TriedMigration, hazard: string): void {
     const { runner, program } = this.place;
-    if (!hasOnlySeeds(runner, entry, program.migrations.slice(0, this.schema + 1))) throw new Error(hazard);
+    if (!hasOnlySeeds(runner, entry, program.migrations.slice(0, this.schema))) throw new Error(hazard);
     if (program.migrations.length === this.schema + 1)
       throw new Error(`${hazard}. If this migration has shipped, keep it, and append another, which may be empty`);
   }
