@@ -1,7 +1,7 @@
 import { readFileSync, renameSync } from "node:fs";
 import { join } from "node:path";
 import { firstValueFrom, ReplaySubject } from "rxjs";
-import { ofType, type RaftEvent } from "../../../lib/index.js";
+import { ofType, type RaftEvent, StorageError } from "../../../lib/index.js";
 import { TransactionRefusedError } from "../../../lib/open/sqlite/index.js";
 import { restoreBackup } from "../../../lib/ops/recovery/index.js";
 import { LegacyMachine } from "../../../lib/sqlite/legacy/machine.js";
@@ -44,6 +44,17 @@ describeWithSqlite("the data of the SQLite example of rxraft 0.1.0", () => {
       expect(await migrated.read(notes)).toEqual(written);
     },
   );
+
+  it("has calls without a logged outcome, so `actions()` fails once a snapshot covers them", async () => {
+    const { members } = await stored("only-log");
+    const replayed = await members.open("a", PROGRAM);
+    await replayed.run("stamp");
+    const { index } = await firstValueFrom(replayed.actions({ from: 1 }));
+    await replayed.node.takeSnapshot();
+    const first = firstValueFrom((await members.open("a", PROGRAM)).actions({ from: index }));
+    await expect(first).rejects.toThrow(StorageError);
+    await expect(first).rejects.toThrow("were refused");
+  });
 
   it("needs the old rules up to the changeover, and no longer after the next restart", async () => {
     const { members, rows } = await stored("only-log");
