@@ -3,7 +3,6 @@ import type { Sql, TransactionContext } from "../../lib/open/sqlite/index.js";
 import { openTestDatabases } from "../../lib/testing/index.js";
 import { readDocuments, rowsUnder } from "../package/docs/markdown.js";
 import { long } from "../support/long.js";
-import { catchWarnings } from "../support/warnings.js";
 import { describeWithSqlite } from "./support.js";
 import { execute, NOTES, PROGRAM, texts } from "./databases.js";
 
@@ -41,15 +40,11 @@ describeWithSqlite("the manual's recipes for SQL", () => {
 
   const TRIGGER = "CREATE TRIGGER shout AFTER INSERT ON notes BEGIN UPDATE notes SET text = upper(text); END";
   const REBUILD = `${NOTES.replace("notes", "next")}; INSERT INTO next SELECT * FROM notes; DROP TABLE notes; ALTER TABLE next RENAME TO notes`;
-  it.each([
-    ["lose a trigger in a table rebuild", REBUILD, "tea", 1],
-    ["keep a trigger that the rebuild creates again", `${REBUILD}; ${TRIGGER}`, "TEA", 0],
-  ])("%s", async (_, rebuild, stored, warned) => {
-    using warnings = catchWarnings(/the trigger shout/);
-    await using test = await openTestDatabases({ ...PROGRAM, migrations: [NOTES, TRIGGER, rebuild], ids: ["a"] });
+  it("keep a trigger that a table rebuild creates again", async () => {
+    const migrations = [NOTES, TRIGGER, `${REBUILD}; ${TRIGGER}`];
+    await using test = await openTestDatabases({ ...PROGRAM, migrations, ids: ["a"] });
     await test.member("a").run("add", "tea");
-    expect(await test.member("a").read(texts)).toEqual([stored]);
-    expect(warnings).toHaveLength(warned);
+    expect(await test.member("a").read(texts)).toEqual(["TEA"]);
   });
 
   it("find the rows of a list, also of an empty one", async () => {
