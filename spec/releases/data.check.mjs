@@ -24,6 +24,7 @@ import {
   serve,
   until,
 } from "./common.mjs";
+import { checkAlarms } from "./data-alarms.mjs";
 import { checkBoard } from "./data-board.mjs";
 import {
   checkInterrupted,
@@ -37,7 +38,7 @@ import { checkEditedLog, checkOwnTimers } from "./data-open-sqlite.mjs";
 import { checkShop } from "./data-shop.mjs";
 import { checkDatabase } from "./data-sqlite.mjs";
 import { checkTill } from "./data-till.mjs";
-import { hasFixtures, pathIn, releases } from "./releases.mjs";
+import { fixtureFolders, hasFixtures, pathIn, releases } from "./releases.mjs";
 
 const CHECKS = {
   store: checkStore,
@@ -48,6 +49,7 @@ const CHECKS = {
   shop: checkShop,
   till: checkTill,
   depot: checkDepot,
+  alarms: checkAlarms,
   machine: checkMachine,
   kv: checkService,
   recording: checkRecording,
@@ -60,9 +62,9 @@ process.on("warning", ({ code, message }) => {
 });
 
 // Once this process has many nodes, it is slow to start `tar`, so all fixtures are unpacked first.
-const fixtures = releases()
-  .filter(hasFixtures)
-  .flatMap((release) => readdirSync(pathIn(release, "fixtures")).map((file) => unpack(release, file)));
+const fixtures = fixtureFolders().flatMap((release) =>
+  readdirSync(pathIn(release, "fixtures")).map((file) => unpack(release, file)),
+);
 
 await reserveFixturePorts();
 
