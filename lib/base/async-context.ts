@@ -36,6 +36,18 @@ export function emptyContext(): AsyncContext {
   return ROOT_CONTEXT.runInAsyncScope(currentContext);
 }
 
+/** The part of `AsyncLocalStorage` that rxraft uses. */
+export interface ContextStorage<V> {
+  run<T>(value: V, work: () => T): T;
+  getStore(): V | undefined;
+}
+
+/** Undefined in a browser. */
+export function createContextStorage<V>(): ContextStorage<V> | undefined {
+  const hooks = builtinModule("node:async_hooks") as { AsyncLocalStorage: new () => ContextStorage<V> } | undefined;
+  return hooks && new hooks.AsyncLocalStorage();
+}
+
 function contextCapturer(): () => AsyncContext {
   const hooks = builtinModule("node:async_hooks") as
     { readonly AsyncResource: new (type: string) => AsyncContext } | undefined;

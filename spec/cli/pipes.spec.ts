@@ -24,7 +24,7 @@ afterEach(() => {
 /** Starts the pipe "hook" on b, with a receiver that is down. */
 async function startPipe() {
   receiver.isDown = () => true;
-  const pipe = receiver.pipe(stores.store("b") as Member, { maxBacklogBytes: 4096 });
+  const pipe = receiver.pipe(stores.store("b") as Member, { maxBacklogBytes: 4096, onOverflow: "dropOldest" });
   await stores.run(pipe.started);
   return pipe;
 }

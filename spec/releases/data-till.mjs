@@ -51,7 +51,7 @@ async function checkKeyOfScript(db, script) {
 async function checkPipe(store, name, wanted, lastItem) {
   const lines = [];
   const consume = (batch) => void lines.push(...batch.map(lineOf));
-  const pipe = pipeTransitions(store, name, consume, { maxBacklogBytes: 1 << 20 });
+  const pipe = pipeTransitions(store, name, consume, { maxBacklogBytes: 1 << 20, includeRefusals: true });
   await until(`the last sale in the pipe ${name}`, () => lines.at(-1)?.includes(`'${lastItem}'`));
   await pipe.stop();
   assert.deepEqual(lines, wanted);

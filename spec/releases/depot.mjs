@@ -32,7 +32,7 @@ export function runPipe(store, name) {
   const lines = [];
   const lineOf = ({ key, reason, action }) => `${reason ?? action?.[1]} ${key}`;
   const consume = (batch) => void lines.push(...batch.filter(({ reason }) => reason !== "start").map(lineOf));
-  return { lines, pipe: pipeTransitions(store, name, consume, { maxBacklogBytes: 1 << 20 }) };
+  return { lines, pipe: pipeTransitions(store, name, consume, { maxBacklogBytes: 1 << 20, includeRefusals: true }) };
 }
 
 function openAsDatabase(node) {

@@ -84,7 +84,7 @@ describeWithSqlite("the orders service at 300 writes a second", () => {
     const { backlog, backlogBytes, maxBacklogBytes } = defined(load.db.metrics.value.application?.pipes?.[0]);
     expect(page.rows("`maxBacklogBytes`").map(Object.values)).toEqual(
       [maxBacklogBytes, 1 << 30].map((bound) => {
-        const minutes = bound / (60 * PER_SECOND * backlogBytes);
+        const minutes = (0.75 * bound) / (60 * PER_SECOND * backlogBytes);
         const size = `${(bound >> 20).toLocaleString("en")} MiB`;
         return [size, `${minutes.toFixed(1)} minutes`, `${Math.floor(minutes - 1)} minutes`];
       }),

@@ -31,10 +31,21 @@ export const PIPE_PROBLEMS = {
     about:
       "A pipe has had a backlog and no holder for a minute, usually because it was [renamed or retired](../guides/following-changes.md#add-change-or-retire-a-pipe).",
   },
-  pipeOverflow: {
+  pipeFull: {
     severity: "critical",
     subject: "pipe",
     causeRank: 4,
+    title: "A full pipe stops the writes",
+    message: 'The pipe "<pipe>" is full or nearly full. A full pipe refuses new actions, and timers wait.',
+    nextStep: "Repair the receiver, or raise maxBacklogBytes. Neither loses a transition.",
+    about:
+      "It begins when [the backlog](../guides/following-changes.md#the-backlog) takes five eighths of `maxBacklogBytes`, or with the first refusal.",
+    lastsMs: 3_000,
+  },
+  pipeOverflow: {
+    severity: "critical",
+    subject: "pipe",
+    causeRank: 5,
     title: "A pipe loses transitions",
     message: 'The pipe "<pipe>" has lost transitions, because its backlog has exceeded its bound.',
     nextStep: "Repair the receiver or raise maxBacklogBytes. Then bring the receiver up to date from a query.",
@@ -47,7 +58,7 @@ export const PIPE_PROBLEMS = {
     subject: "pipe",
     causeRank: 3,
     title: "A pipe falls behind",
-    message: 'The backlog of the pipe "<pipe>" has reached half of the bound beyond which it loses transitions.',
+    message: 'The backlog of the pipe "<pipe>" has reached half of its bound.',
     nextStep:
       "Repair the receiver, or raise maxBatch or maxBacklogBytes. If the pipe is retired, run `rxraft reset-pipe <name>`.",
     about:
@@ -88,6 +99,10 @@ export const PIPE_PROBLEMS = {
 
 export function isBehind({ backlogBytes, maxBacklogBytes }: PipeStatus, wasBehind = false): boolean {
   return backlogBytes > 0 && backlogBytes >= maxBacklogBytes / (wasBehind ? 4 : 2);
+}
+
+export function isNearlyFull({ backlogBytes, maxBacklogBytes }: PipeStatus): boolean {
+  return backlogBytes >= (5 / 8) * maxBacklogBytes;
 }
 
 /** The value `name` is for commands, so it is quoted for a shell if necessary. */

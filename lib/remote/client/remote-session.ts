@@ -10,7 +10,7 @@ import type { Calls, Identity } from "../member/protocol.js";
 import { isLoginChanged, isSlow } from "../member/wire-errors.js";
 import { SequenceWindow } from "../../store/sessions/sequence-window.js";
 import { type Conditions, errorOfMetaRefusal } from "../../store/sessions/command-meta.js";
-import { WaitingLine } from "../../store/sessions/waiting-line.js";
+import { WaitingLine } from "../../store/coordination/waiting-line.js";
 import type { CallOwner } from "./call-owner.js";
 import { InOrder } from "./in-order.js";
 import type { Identify, Reply } from "./links.js";

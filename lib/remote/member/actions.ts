@@ -11,7 +11,7 @@ import type { CoordinationService } from "../../store/coordination/coordination-
 import type { Reduced } from "../../store/reducer/replicated-machine.js";
 import type { LoggedResult, SessionCommand, Stamped } from "../../store/sessions/session-command.js";
 import { explainKeyLimit, withKeyLimit } from "../../store/sessions/keys/key-limits.js";
-import { hashed } from "../../store/sessions/command-meta.js";
+import { type CommandMeta, hashed } from "../../store/sessions/command-meta.js";
 import type { Served } from "../../store/store.js";
 import type { ActionRate } from "./action-rate.js";
 import { PendingActions } from "./pending-actions.js";
@@ -75,11 +75,15 @@ export class Actions {
     if (call.isRepeat === true) this.pending.noteRepeat();
     try {
       const earlier = call.isRepeat === true ? await this.recallInOrder(call, limits) : null;
-      const propose = async (commitTimeoutMs: number): Promise<LoggedResult<Reduced>> =>
-        this.propose(this.commandOf(call, action, rights.user), limits, {
-          commitTimeoutMs,
-          [CALLER_LIMIT_MS]: call.limitMs,
-        });
+      const propose = async (commitTimeoutMs: number): Promise<LoggedResult<Reduced>> => {
+        const { pipes, results } = this.coordinationService;
+        const command = this.commandOf(call, action, rights.user);
+        const send = (): Promise<LoggedResult<Reduced>> =>
+          this.propose(command, limits, { commitTimeoutMs, [CALLER_LIMIT_MS]: call.limitMs });
+        const isNew =
+          pipes?.admission.isNeeded === true && !results?.isSettled(call.session, call.secret, call.sequence);
+        return isNew ? pipes.admission.send(call.action.length, command.terms, limits, send) : send();
+      };
       const result = earlier ?? (await this.pending.resultOf(call, limits, propose));
       // The action had no effect, and will find room once its client has the answers to the earlier ones.
       if (result.type === "refused" && result.reason === "beyondWindow")
@@ -156,7 +160,11 @@ export class Actions {
     return own;
   }
 
-  private commandOf(call: DispatchRequest, action: unknown, user: string): Partial<SessionCommand<unknown>> {
+  private commandOf(
+    call: DispatchRequest,
+    action: unknown,
+    user: string,
+  ): Partial<SessionCommand<unknown>> & { readonly terms: CommandMeta } {
     const { session, secret, sequence, ackedThrough, key } = call;
     // Members hash what their own codec writes, so that a key means the same to them.
     const bytes = key === undefined ? call.action : encodeCommand(this.served.actionCodec, action, Infinity);

@@ -3,7 +3,7 @@ import type { LogIndex } from "../../core/entry.js";
 import { describeBytes } from "../../events/words.js";
 import { FULL_SEGMENT, Journal, type JournalView, type Segment } from "../../store/coordination/pipes/journal.js";
 import type { Journaling } from "../../store/coordination/pipes/pipe-service.js";
-import type { Row } from "../../store/coordination/pipes/rows.js";
+import { type Row, sizeOf } from "../../store/coordination/pipes/rows.js";
 import type { StoreEntry } from "../../store/reducer/replicated-machine.js";
 import type { Upkeep } from "../disk/upkeep.js";
 import { type Database, reasonOf } from "../base/driver.js";
@@ -20,6 +20,8 @@ interface Context {
   /** Runs a use of the connection. */
   readonly reading: <T>(read: () => T) => T;
 }
+
+type RowSource = Pick<StoreEntry<unknown>, "index" | "command"> & { readonly entryContext?: { readonly user: string } };
 
 /** The journal of the pipes in a database. Only the rows since the last commit are in memory. */
 export class DatabaseJournal implements Journaling {
@@ -115,8 +117,14 @@ export class DatabaseJournal implements Journaling {
   }
 }
 
+/** What the entry of a trial will count against the journal's bound. */
+export function transitionBytesOf(command: unknown, user = ""): number {
+  const row = rowOf({ index: 0, command, entryContext: { user } }, null);
+  return row === null ? 0 : sizeOf(row);
+}
+
 /** Has the outcome that the caller has got. A member with wrong rows may have rolled the entry back, and may run the pipe. */
-function rowOf({ index, command, entryContext }: StoreEntry<unknown>, wills: ReadonlySet<LogIndex> | null): Row | null {
+function rowOf({ index, command, entryContext }: RowSource, wills: ReadonlySet<LogIndex> | null): Row | null {
   if (isKind("migration", command)) return { index, nth: 1, origin: "migration", time: command.now };
   if (!isKind("effect", command)) return null;
   const { timer, outcome } = command;

@@ -117,7 +117,12 @@ export class Firing {
     this.plan();
   }
 
-  private async proposeCommand(limit: number, limits: Limits): Promise<LogIndex> {
+  private async proposeCommand(wanted: number, limits: Limits): Promise<LogIndex | null> {
+    const limit = this.coordinationService.pipes?.admission.limitOfFiring(this.timers, wanted) ?? wanted;
+    if (limit === 0) {
+      this.failedAt = this.stamps.calendar.now();
+      return null;
+    }
     const command: FireCommand = { type: "fire", format: TIME_FORMAT, limit, ...this.stamps.next() };
     return (await this.coordinationService.propose(command, limits)).index;
   }

@@ -36,7 +36,8 @@ interface DeliveryParts extends PipeSettings, Decoding {
   readonly locker: Pick<Locker, "requestTimeoutMs" | "surroundings">;
   readonly started: Promise<unknown>;
   readonly maxBatch: number;
-  readonly consume: (batch: readonly PipedTransition[], context: PipeContext) => unknown;
+  readonly includeRefusals: boolean;
+  readonly consume: (batch: readonly PipedTransition<unknown, unknown, true>[], context: PipeContext) => unknown;
 }
 
 type OwnLock = Lock & Pick<HeldLock, "proof">;
@@ -207,8 +208,8 @@ export class Delivery {
 
   private async deliver(page: readonly (Row | Break)[], tenure: Tenure, context: HoldingContext): Promise<void> {
     const { parts } = this;
-    const { consume, maxBatch, name } = parts;
-    const { journal } = parts.pipes;
+    const { consume, maxBatch, name, includeRefusals } = parts;
+    const { journal, admission } = parts.pipes;
     const { clock } = parts.pipes.coordination;
     const { signal } = context;
     let at = 0;
@@ -218,8 +219,10 @@ export class Delivery {
       this.consuming = signal;
       if (maxBatch > 1) this.calledAt = calendarOf(clock).now();
       try {
-        const batch = items.map((item) => pipedTransitionOf(item, parts));
-        await whenConsumed(consume(batch, { attempt, ...context }), signal);
+        const wanted = includeRefusals ? items : items.filter((item) => (item as Partial<Row>).refusal === undefined);
+        const batch = wanted.map((item) => pipedTransitionOf(item, parts));
+        if (batch.length > 0)
+          await admission.asConsumer(name, () => whenConsumed(consume(batch, { attempt, ...context }), signal));
       } catch (error) {
         if (!signal.aborted && this.drained === null)
           parts.pipes.noteFailure(name, { after, size, error: errorTextOf(error) });

@@ -1,6 +1,6 @@
 import { filter, type Observable } from "rxjs";
 import { Interruption, listen } from "../../base/call.js";
-import { checked, whole } from "../../base/check.js";
+import { checked, oneOf, rule, whole } from "../../base/check.js";
 import { ConfigError, type ConfigProblem, StoppedError } from "../../base/errors.js";
 import type { LogIndex } from "../../core/entry.js";
 import { coordinationServiceOf } from "../coordination/coordination-service.js";
@@ -15,19 +15,25 @@ import { Delivery, type PipeContext } from "./delivery.js";
 import type { PipedTransition } from "./piped-transition.js";
 import { keepStarted } from "./start.js";
 
-export interface PipeOptions extends HoldingOptions {
+export interface PipeOptions<HasRefusals extends boolean = boolean> extends HoldingOptions {
   /** The most values that one call of the consumer gets. The pipe never waits for a batch to fill. Default 1. */
   readonly maxBatch?: number;
   /**
-   * How much the cluster keeps for a consumer that is behind. Beyond that, the oldest transitions are dropped. The pipes
-   * of a store share one journal, which has the largest of their bounds. From 4 KiB to 1 GiB. Default 64 MiB.
+   * How much the cluster keeps for a consumer that is behind. The pipes of a store share one journal, which has the
+   * largest of their bounds. From 4 KiB to 1 GiB. Default 64 MiB.
    *
    * If you lower the value, the old bound holds until the backlog is below half of the new one. A transition takes 48
    * bytes, its encoded action and result, and 3 bytes for each character of its user and its timer's name. A refusal
-   * adds 1,000 bytes, and its message is cut to that size. Beyond the bound, the oldest transitions are dropped in
-   * steps of up to about 32 KiB. A transition that is larger than the bound is dropped at once.
+   * adds 1,000 bytes, and its message is cut to that size.
    */
   readonly maxBacklogBytes?: number;
+  /**
+   * `refuse`, the default: at three quarters of the bound, new actions get an `OverloadedError`, and timers wait.
+   * `dropOldest`: writes go on, and beyond the bound, the oldest transitions are dropped.
+   */
+  readonly onOverflow?: "refuse" | "dropOldest";
+  /** True also delivers the refused actions, each with a `refusal`. Default false. */
+  readonly includeRefusals?: HasRefusals;
 }
 
 /** A pipe in one process. After `stop()`, the cluster still keeps its transitions, until `rxraft reset-pipe`. */
@@ -45,6 +51,8 @@ const OPTIONS = {
   ...HOLDING_OPTIONS,
   maxBatch: whole({ min: 1, max: 100_000 }, 1),
   maxBacklogBytes: whole({ min: BACKLOG_BYTES.min, max: BACKLOG_BYTES.max }, BACKLOG_BYTES.default),
+  onOverflow: oneOf(["refuse", "dropOldest"], "refuse"),
+  includeRefusals: rule("true or false", (value) => typeof value === "boolean", false),
 };
 
 /**
@@ -70,11 +78,11 @@ const OPTIONS = {
  *   for (const { key, action } of batch) await post(url, action, { key, signal });
  * });
  */
-export function pipeTransitions<A, Results = unknown>(
+export function pipeTransitions<A, Results = unknown, HasRefusals extends boolean = false>(
   store: { readonly transitions: Observable<Transition<unknown, A>>; readonly "~results"?: Results },
   name: string,
-  consume: (batch: readonly PipedTransition<A, Results>[], context: PipeContext) => unknown,
-  options: PipeOptions = {},
+  consume: (batch: readonly PipedTransition<A, Results, NoInfer<HasRefusals>>[], context: PipeContext) => unknown,
+  options: PipeOptions<HasRefusals> = {},
 ): Pipe {
   const pipes = pipeServiceOf(store);
   const given = checked(options, OPTIONS, problemsOf(name, consume, pipes));
@@ -92,17 +100,20 @@ export function pipeTransitions<A, Results = unknown>(
     stopListening();
     interventions.unsubscribe();
     pipes.names.delete(name);
+    pipes.admission.refusing.delete(name);
+    pipes.admission.noteIdle();
     pipes.noteUnstarted(name, null);
     pipes.noteFailure(name, null);
   };
   const stopListening = listen(locker.stopped, end);
   pipes.names.add(name);
+  if (given.onOverflow === "refuse") pipes.admission.refusing.set(name, given.maxBacklogBytes);
   if (locker.stopped.aborted) end();
   const started = keepStarted(pipes, settings, stopped);
   started.catch(() => undefined); // a stop is no error, unless somebody waits for the start
 
   const decoding = { actionCodec: served.actionCodec, isDatabase: pipes.machine.isDatabase === true };
-  const { maxBatch } = given;
+  const { maxBatch, includeRefusals } = given;
   const delivery = new Delivery({
     ...settings,
     ...decoding,
@@ -110,6 +121,7 @@ export function pipeTransitions<A, Results = unknown>(
     locker,
     started,
     maxBatch,
+    includeRefusals,
     consume: consume as never,
   });
   const runner = new JobRunner(

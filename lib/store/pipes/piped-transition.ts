@@ -11,12 +11,12 @@ import { attribute, type Draft, idOf } from "../transitions.js";
 /**
  * What a pipe delivers: a `Transition` without states and statements. A field that doesn't apply is missing. `A` is the
  * type of an action. With `openDatabase`, `Results` has the type of each transaction's result, by its name.
+ * `HasRefusals` is the pipe's `includeRefusals`.
  *
- * To narrow the type in a `filter`, write `each.transaction === 'pay' && each.refusal === undefined`. TypeScript
- * doesn't narrow through `!each.refusal` or a destructured parameter. With a reducer, drop the refusals, `map` to the
- * `action`, and then test `action?.type`.
+ * To narrow the type in a `filter`, write `each.transaction === 'pay'`. TypeScript doesn't narrow through a destructured
+ * parameter. With a reducer, `map` to the `action`, and then test `action?.type`.
  */
-export type PipedTransition<A = unknown, Results = unknown> = {
+export type PipedTransition<A = unknown, Results = unknown, HasRefusals extends boolean = false> = {
   /** The same in every attempt and on every member. Other clusters have the same ids, so send `key` to a receiver. */
   readonly id: string;
   /**
@@ -44,15 +44,18 @@ export type PipedTransition<A = unknown, Results = unknown> = {
             readonly transaction: Name;
           } & (
             | { readonly refusal?: undefined; readonly value: Results[Name] }
-            | { readonly refusal: string; readonly value?: undefined }
+            // With a plain `never`, a test of `refusal` in a `filter` would no longer narrow.
+            | (HasRefusals extends true
+                ? { readonly refusal: string; readonly value?: undefined }
+                : { readonly refusal: never; readonly value: never })
           )
-        : { readonly action: A; readonly refusal?: string }))
+        : { readonly action: A; readonly refusal?: HasRefusals extends true ? string : undefined }))
   /** The plain SQL of `d1Of` or `rxraft sql`, which only a database has. */
   | (unknown extends Results
       ? never
       : {
           readonly origin: "dispatch";
-          readonly refusal?: string;
+          readonly refusal?: HasRefusals extends true ? string : undefined;
           readonly action?: undefined;
           readonly transaction?: undefined;
           readonly value?: undefined;
@@ -87,7 +90,7 @@ interface Source extends Decoding {
 const plainCodec = msgpackCodec<unknown>();
 
 /** Each call makes a new copy, so a consumer may change what it gets. @throws what the application's codec throws. */
-export function pipedTransitionOf(item: Row | Break, source: Source): PipedTransition {
+export function pipedTransitionOf(item: Row | Break, source: Source): PipedTransition<unknown, unknown, true> {
   const { index, origin } = item;
   const id = idOf(index, item.nth);
   const key = `${digestForKey(item, source)}-${index}-${item.nth}`;
@@ -106,7 +109,7 @@ export function pipedTransitionOf(item: Row | Break, source: Source): PipedTrans
   if (item.timer !== undefined) transition.timer = item.timer;
   if (item.refusal !== undefined) transition.refusal = item.refusal;
   if (value !== undefined) transition.value = value;
-  return transition as PipedTransition;
+  return transition as PipedTransition<unknown, unknown, true>;
 }
 
 /**

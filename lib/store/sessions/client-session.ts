@@ -220,15 +220,20 @@ export class ClientSession<C, R> {
    */
   async propose(command: C, options: CallOptions = {}): Promise<Applied<R>> {
     const limits = limitsOf("propose", options, this.parts.requestTimeoutMs, this.parts.clock);
-    const release = this.pendingBytes.reserve(estimateBytes(command));
+    const bytes = estimateBytes(command);
+    const release = this.pendingBytes.reserve(bytes);
     const { admission, clock } = this.parts.internals;
     const startedAt = clock.now();
     const refusal = admission.admit(startedAt, limits.timeoutMs);
     if (refusal) return refusal.finally(release);
-    try {
+    const send = (): Promise<Applied<R>> => {
+      const deliver = (sequence: number): Promise<Applied<R>> => this.deliver(sequence, () => command, limits);
       const numbering = this.nextSequence(command, limits);
-      const sequence = typeof numbering === "number" ? numbering : await numbering;
-      const applied = await this.deliver(sequence, () => command, limits);
+      return typeof numbering === "number" ? deliver(numbering) : numbering.then(deliver);
+    };
+    try {
+      const pipes = coordinationServiceOf(this.parts.node.metrics)?.pipes?.admission;
+      const applied = await (pipes?.isNeeded === true ? pipes.send(bytes, {}, limits, send) : send());
       admission.noteAnswered(startedAt);
       return applied;
     } catch (error) {

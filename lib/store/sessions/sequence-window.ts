@@ -1,6 +1,6 @@
 import type { Limits } from "../../base/limits.js";
 import type { Clock } from "../../base/ports.js";
-import { WaitingLine } from "./waiting-line.js";
+import { WaitingLine } from "../coordination/waiting-line.js";
 
 /**
  * Assigns sequence numbers to a session's commands from a sliding window. The window ends at `ackedThrough + size`,

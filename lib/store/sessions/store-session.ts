@@ -4,6 +4,8 @@ import { SessionExpiredError, TimeoutError } from "../../base/errors.js";
 import { type Limits, limitsOf } from "../../base/limits.js";
 import type { Clock, Codec } from "../../base/ports.js";
 import { encodeCommand, isOwnCodec } from "../../base/codec/index.js";
+import { coordinationServiceOf } from "../coordination/coordination-service.js";
+import type { PipeAdmission } from "../coordination/pipes/pipe-admission.js";
 import { isStamped } from "../coordination/stamps.js";
 import { invariant } from "../../core/invariant.js";
 import type { NodeLimits } from "../../node/engine/options.js";
@@ -16,7 +18,7 @@ import { type ClientSession, open, SESSION_OPTIONS, type SessionNode, type Sessi
 import { checkCommand, COMMAND_HEAD_BYTES, keepActionBytes, STAMP_BYTES, writeHead } from "./session-codec.js";
 import type { SessionCommand, SessionResult } from "./session-command.js";
 import { conditionsOf, hashed, type CommandMeta } from "./command-meta.js";
-import { WaitingLine } from "./waiting-line.js";
+import { WaitingLine } from "../coordination/waiting-line.js";
 
 interface StoreSessionParts<A, R, T>
   extends
@@ -61,6 +63,7 @@ export class StoreSession<A, R, T> {
   private readonly direct: EncodedProposals | null;
   private readonly headBytes: number;
   private readonly hasCustomCodec: boolean;
+  private readonly pipeAdmission: PipeAdmission | undefined;
 
   constructor(
     private readonly node: SessionNode<A, R>,
@@ -73,6 +76,8 @@ export class StoreSession<A, R, T> {
     this.direct = (parts.hasSessionCodec ? parts.internals.encoded : null) ?? null;
     this.hasCustomCodec = !isOwnCodec(parts.actionCodec);
     this.headBytes = COMMAND_HEAD_BYTES + (parts.hasStamps === true ? STAMP_BYTES : 0);
+    this.pipeAdmission = coordinationServiceOf(node.metrics)?.pipes?.admission;
+    this.pipeAdmission?.noteIdle();
   }
 
   /**
@@ -95,7 +100,8 @@ export class StoreSession<A, R, T> {
       }
       const context = currentContext();
       const call = { payload, copy, terms, limits, startedAt: now, context, isHandedOver: false, resolve, reject };
-      this.begin(call, now);
+      if (this.pipeAdmission?.isNeeded === true) this.beginPiped(call, this.pipeAdmission);
+      else this.begin(call, now);
     });
   }
 
@@ -113,6 +119,18 @@ export class StoreSession<A, R, T> {
     const conditions = conditionsOf(options);
     const terms = conditions && hashed(conditions, payload.subarray(this.headBytes));
     return user === "" ? terms : { user, ...terms };
+  }
+
+  private beginPiped(call: Dispatch<A, T>, admission: PipeAdmission): void {
+    let hasBegun = false;
+    const send = (): Promise<T> => {
+      hasBegun = true;
+      return new Promise((resolve, reject) => this.begin({ ...call, resolve, reject }));
+    };
+    admission.send(call.payload.length - this.headBytes, call.terms ?? {}, call.limits, send).then(
+      (value) => call.resolve(value),
+      (error: unknown) => (hasBegun ? call.reject(error) : this.fail(call, error)),
+    );
   }
 
   private begin(call: Dispatch<A, T>, now?: number): void {

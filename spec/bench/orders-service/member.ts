@@ -38,8 +38,8 @@ await db.read({ timeoutMs: 60_000 });
 if (!isFilling)
   await pipeTransitions(db, "webhook", async (batch) => {
     for (const { transaction, value, reason } of batch) {
-      if (transaction === "place" && value) seen.pipedOrders.push(value.id);
-      if (transaction === "expire" && value) seen.pipedExpiries.push(value.id);
+      if (transaction === "place") seen.pipedOrders.push(value.id);
+      if (transaction === "expire") seen.pipedExpiries.push(value.id);
       if (reason !== undefined && reason !== "start") seen.pipeGaps.push(reason);
     }
   }).started;

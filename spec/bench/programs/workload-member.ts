@@ -48,7 +48,8 @@ if (pipe !== undefined) {
   const { isStuck, ...options } = pipe;
   const consume = (): Promise<void> => (isStuck ? new Promise(() => undefined) : Promise.resolve());
   if (isStuck) process.removeAllListeners("warning"); // the overflow is what is measured
-  await pipeTransitions(store as never, "bench", consume, options).started;
+  await pipeTransitions(store as never, "bench", consume, { ...options, ...(isStuck && { onOverflow: "dropOldest" }) })
+    .started;
   setInterval(
     () => (oldestMs = Math.max(oldestMs, store.metrics.value.application?.pipes?.[0]?.ageMs ?? 0)),
     500,

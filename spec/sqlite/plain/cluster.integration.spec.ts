@@ -46,8 +46,9 @@ describeWithSqlite("plain SQL in a cluster", () => {
   it("tells a pipe of each batch, but nothing of its values, not even in an error", async () => {
     await using test = await openTestDatabases(PROGRAM);
     const piped = new ReplaySubject<{ origin: string }>();
-    await pipeTransitions(test.member("b"), "audit", async (batch) => batch.forEach((each) => piped.next(each)))
-      .started;
+    await pipeTransitions(test.member("b"), "audit", async (batch) => batch.forEach((each) => piped.next(each)), {
+      includeRefusals: true,
+    }).started;
     const d1 = d1Of(test.member("a"), { user: "ann" });
     await insert(d1, "secret");
     await expect(d1.prepare("UPDATE notes SET text = json_extract('{}', ?)").bind("secret").run()).rejects.toThrow(

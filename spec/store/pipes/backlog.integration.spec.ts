@@ -4,7 +4,7 @@ import { defined } from "../../support/defined.js";
 import { catchWarnings } from "../../support/warnings.js";
 import { add, describeKinds, type Member, numbers, openCluster, Receiver } from "./support.js";
 
-const SMALL = { maxBacklogBytes: 16 << 10, maxRetryDelayMs: 1_000 };
+const SMALL = { maxBacklogBytes: 16 << 10, maxRetryDelayMs: 1_000, onOverflow: "dropOldest" } as const;
 
 const pipesOf = ({ metrics }: Member) => metrics.value.application?.pipes;
 const serviceOf = ({ metrics }: Member) => defined(requireCoordinationService(metrics).pipes);
@@ -40,7 +40,7 @@ describeKinds("the backlog of a pipe", (kind) => {
     expect(started).toEqual([["hook", startIndex]]);
   });
 
-  it("overflows with warnings and one value that names the gap, while another pipe misses nothing", async () => {
+  it("with dropOldest, overflows with warnings and one value that names the gap, while another pipe misses nothing", async () => {
     using warnings = catchWarnings(/RXRAFT_PIPE/);
     await using cluster = await openCluster(kind);
     const [dead, healthy, texts] = [new Receiver(), new Receiver("healthy"), numbers(30, 1_000)];
@@ -72,7 +72,7 @@ describeKinds("the backlog of a pipe", (kind) => {
     expect(pipesOf(cluster.member("b"))).toMatchObject([{ backlog: 0, missed: 15 }, { missed: 0 }]);
   });
 
-  it("announces an action that is larger than its bound", async () => {
+  it("with dropOldest, announces an action that is larger than its bound", async () => {
     using warnings = catchWarnings(/RXRAFT_PIPE_OVERFLOW/);
     await using cluster = await openCluster(kind, { ids: ["a"] });
     const receiver = new Receiver();

@@ -43,6 +43,19 @@ describeWithSqlite("a pipe of a database", () => {
     expect(seen).toEqual([["tea", 3]]);
   });
 
+  it("promises a value in its types, unless it includes refusals", async () => {
+    await using members = await openTestDatabases(PROGRAM);
+    const [db, lengths] = [members.member("a"), [] as number[]];
+    pipeTransitions(db, "accepted", ([each]) => each?.transaction === "measure" && lengths.push(each.value.length));
+    // @ts-expect-error a refused transaction has no value
+    pipeTransitions(db, "all", ([each]) => each?.transaction === "measure" && lengths.push(each.value.length), {
+      includeRefusals: true,
+    });
+    await db.run("measure", "tea");
+    await members.advance(100);
+    expect(lengths).toEqual([3, 3]);
+  });
+
   it("lets a timer take effect in its turn although its result can't be logged", async () => {
     await using members = await openTestDatabases({ ...PROGRAM, node: { maxCommandBytes: MIB } });
     const [db, seen] = [members.member("a"), [] as unknown[]];
@@ -93,8 +106,11 @@ describeWithSqlite("a pipe of a database", () => {
     await db.run("execute", "SAVEPOINT commits_at_once");
     expect(write).toHaveBeenCalledTimes(2);
     const seen: unknown[] = [];
-    pipeTransitions(await members.restart("a"), "hook", ([each]) =>
-      seen.push([each?.transaction, each?.refusal !== undefined]),
+    pipeTransitions(
+      await members.restart("a"),
+      "hook",
+      ([each]) => seen.push([each?.transaction, each?.refusal !== undefined]),
+      { includeRefusals: true },
     );
     await members.advance(3_000);
     expect(seen).toEqual([

@@ -15,7 +15,7 @@ describeKinds("a pipe", (kind) => {
   it("delivers what `transitions` emits, without states and statements", async () => {
     await using cluster = await openCluster(kind);
     const [receiver, member, emitted] = [new Receiver(), cluster.member("b"), [] as Transition[]];
-    const startIndex = await defined((await receiver.pipeAll(cluster))[0]).started;
+    const startIndex = await defined((await receiver.pipeAll(cluster, { includeRefusals: true }))[0]).started;
     member.transitions.subscribe((transition) => emitted.push(transition));
     const client = await cluster.connect();
     const { index } = await member.dispatch(["add", "tea"], { user: "ann", key: "once" });
@@ -37,6 +37,21 @@ describeKinds("a pipe", (kind) => {
     );
     expect(emitted.flatMap(({ value }) => value ?? [])).toEqual(kind === "reducer" ? [] : [3, 3, 2, 3, 1, 1]);
     expect(receiver.distinct).toEqual(receiver.all);
+  });
+
+  it.each([1, 3])("passes over refused actions by default, in batches of %d", async (maxBatch) => {
+    await using cluster = await openCluster(kind, { ids: ["a"] });
+    const [member, batches] = [cluster.member("a"), [] as unknown[][]];
+    const idle = new Receiver().pipe(member);
+    await cluster.advance(100).then(() => idle.stop());
+    for (const text of ["no", "no", "no", "tea", "no"])
+      await member
+        .dispatch([text === "no" ? "refuse" : "add", text])
+        .catch((error: unknown) => expect(error).toBeInstanceOf(ActionRefusedError));
+    pipeTransitions(member, "hook", (batch) => batches.push(batch.map(({ action }) => action)), { maxBatch });
+    await cluster.advance(3_000);
+    expect(batches).toEqual([[["add", "tea"]]]);
+    expect(member.metrics.value.application?.pipes).toMatchObject([{ backlog: 0, missed: 0 }]);
   });
 
   it.each(["a", "b", "c"])("gets an action that %s dispatches right after the call", async (id) => {
@@ -256,6 +271,8 @@ describe("pipeTransitions", () => {
       ["consume", member, "hook"],
       ["maxBatch", member, "hook", consume, { maxBatch: 0 }],
       ["maxBacklogBytes", member, "hook", consume, { maxBacklogBytes: Infinity }],
+      ["onOverflow", member, "hook", consume, { onOverflow: "dropNewest" }],
+      ["includeRefusals", member, "hook", consume, { includeRefusals: "yes" }],
       ["batch", member, "hook", consume, { batch: 2 }],
     ];
     for (const [option, ...args] of wrong) {

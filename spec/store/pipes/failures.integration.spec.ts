@@ -1,5 +1,5 @@
 import { pause } from "../../../lib/base/waits.js";
-import { type Pipe, type PipeContext, type PipeOptions, pipeTransitions } from "../../../lib/index.js";
+import { OverloadedError, type Pipe, type PipeContext, type PipeOptions, pipeTransitions } from "../../../lib/index.js";
 import { NOTES, ServedCluster } from "../../ops/http/served-cluster.js";
 import { ClientFixture } from "../../support/client-fixture.js";
 import { defined } from "../../support/defined.js";
@@ -238,12 +238,25 @@ describe("rxraft skip-transition", () => {
   it("refuses the value for a gap", async () => {
     using _warnings = catchWarnings(/RXRAFT_PIPE/);
     send = fail;
-    pipeOn("a", { maxBacklogBytes: 4096 });
+    pipeOn("a", { maxBacklogBytes: 4096, onOverflow: "dropOldest" });
     await stores.settle(500);
     await write(...numbers(12, 380));
     await stores.settle(2_000);
     const id = stores.store("c").metrics.value.application?.pipes?.[0]?.nextId;
     expect((await skip(id)).error).toContain('of the gap "overflow"');
+  });
+
+  it("works while the pipe refuses writes", async () => {
+    using _warnings = catchWarnings(/RXRAFT_PIPE/);
+    send = (texts) => texts.includes("typo") && fail();
+    for (const id of "abc") pipeOn(id, { maxBacklogBytes: 4096 });
+    await stores.settle(500);
+    const [id] = await write("typo");
+    await expect(write(...numbers(12, 380))).rejects.toThrow(OverloadedError);
+    await stores.settle(2_000);
+    expect(await skip(id)).toMatchObject({ code: 0 });
+    await stores.settle(5_000);
+    expect(await write("ann".padEnd(380))).toHaveLength(1);
   });
 
   it("needs no holder, and outlasts a crash of all members", async () => {

@@ -109,7 +109,9 @@ describe("a pipe of a reducer", () => {
     const cluster = await RolloutCluster.started(refusing("no"));
     const store = await cluster.start("a", refusing("☕".repeat(2_000)));
     const seen: unknown[] = [];
-    pipeTransitions(store, "hook", ([value]) => value?.refusal && new Promise(() => seen.push(value.refusal)));
+    pipeTransitions(store, "hook", ([value]) => value?.refusal && new Promise(() => seen.push(value.refusal)), {
+      includeRefusals: true,
+    });
     await expect(cluster.run(store.dispatch(1))).rejects.toMatchObject({ name: "ActionRefusedError" });
     await cluster.clock.advance(15_000);
     const latest = cluster.events.flatMap((event) => (event.type === "PipesMeasured" ? event.pipes : [])).slice(-3);

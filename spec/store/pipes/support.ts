@@ -6,6 +6,7 @@ import { openTestDatabases, openTestStores, type TestStores } from "../../../lib
 import { describeWithSqlite } from "../../sqlite/support.js";
 
 export type Action = readonly ["add" | "refuse" | "later" | "bequeath", string];
+export type Value = PipedTransition<Action, unknown, boolean>;
 export type Kind = "reducer" | "database";
 export type Member = ReplicatedStore<unknown, Action>;
 export type Cluster = TestStores<unknown, Action>;
@@ -63,7 +64,7 @@ export function numbers(count: number, width = 0) {
 
 /** Stands for another service. It keeps what it has accepted, with all repeats. */
 export class Receiver {
-  readonly values: PipedTransition<Action>[] = [];
+  readonly values: Value[] = [];
   /** The member of each call. */
   readonly callers: string[] = [];
   readonly errors: unknown[] = [];
@@ -73,7 +74,7 @@ export class Receiver {
   constructor(private readonly name = "hook") {}
 
   pipe(member: Member, options: PipeOptions = {}) {
-    const consume = async (batch: readonly PipedTransition<Action>[]) => {
+    const consume = async (batch: readonly Value[]) => {
       this.callers.push(member.node.id);
       if (this.isDown(member.node.id)) throw new Error("the receiver is down");
       this.values.push(...batch);
@@ -98,6 +99,6 @@ export class Receiver {
   }
 }
 
-function textOf({ action, reason, origin }: PipedTransition<Action>) {
+function textOf({ action, reason, origin }: Value) {
   return action?.[1] ?? `(${reason ?? origin})`;
 }

@@ -36,8 +36,8 @@ export const queries = {
 };
 
 /** What the webhook must hear of. A reducer's pipe has no results, so the action must say it all. */
-export function settledBy({ action, refusal }: PipedTransition<Action>): Pick<Order, "id" | "status">[] {
-  if (refusal !== undefined || (action?.[0] !== "pay" && action?.[0] !== "expire")) return [];
+export function settledBy({ action }: PipedTransition<Action>): Pick<Order, "id" | "status">[] {
+  if (action?.[0] !== "pay" && action?.[0] !== "expire") return [];
   return [{ id: action[1], status: action[0] === "pay" ? "paid" : "cancelled" }];
 }
 

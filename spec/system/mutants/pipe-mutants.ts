@@ -16,7 +16,10 @@ export const PIPE_MUTANTS: readonly Mutant[] = [
     name: "notes a pipe's progress before the consumer has finished",
     file: "lib/store/pipes/delivery.ts",
     edits: [
-      ["await whenConsumed(", "tenure.saver.note(items.reduce(progressAfter, tenure.progress)); await whenConsumed("],
+      [
+        "if (batch.length > 0)",
+        "tenure.saver.note(items.reduce(progressAfter, tenure.progress)); if (batch.length > 0)",
+      ],
     ],
     circumstances: PIPES,
     expectedFailure: LOST,

@@ -1,5 +1,5 @@
 import type { PIPE_PROBLEMS } from "../../../lib/events/problems/pipe-rules.js";
-import { pipeTransitions, type Problem } from "../../../lib/index.js";
+import { type PipeOptions, pipeTransitions, type Problem } from "../../../lib/index.js";
 import { openTestStores } from "../../../lib/testing/index.js";
 import { NOTES, ServedCluster } from "../../ops/http/served-cluster.js";
 import { type Member, numbers, Receiver } from "../../store/pipes/support.js";
@@ -48,6 +48,18 @@ export const PIPE_CASES: Cases<typeof PIPE_PROBLEMS> = {
     await seesHealth(cluster.members);
   },
 
+  async pipeFull({ sees, seesHealth }) {
+    using world = await openWorld({ maxBacklogBytes: 64 << 10 });
+    const { stores, receiver } = world;
+    receiver.isDown = () => true;
+    await stores.dispatch(...numbers(42, 1_000).map((text) => ["add", text]));
+    await stores.settle(2_000);
+    await sees(stores.running, "hook");
+    receiver.isDown = () => false;
+    await stores.settle(10_000);
+    await seesHealth(stores.running);
+  },
+
   pipeOverflow: outage(12, 65_000),
   pipeBehind: outage(6, 5_000),
 
@@ -68,7 +80,7 @@ export const PIPE_CASES: Cases<typeof PIPE_PROBLEMS> = {
 /** Each write takes a little over a tenth of the bound. */
 function outage(writes: number, recoveryMs: number): Case {
   return async ({ sees, seesHealth }) => {
-    using world = await openWorld();
+    using world = await openWorld({ onOverflow: "dropOldest" });
     const { stores, receiver } = world;
     receiver.isDown = () => true;
     await stores.dispatch(...numbers(writes, 380).map((text) => ["add", text]));
@@ -81,10 +93,12 @@ function outage(writes: number, recoveryMs: number): Case {
 }
 
 /** Three members that run the pipe "hook". */
-async function openWorld() {
+async function openWorld(options: PipeOptions = {}) {
   const [served, fixture, receiver] = [await ServedCluster.open(NOTES), new ClientFixture(), new Receiver()];
   const { stores } = served;
-  const pipes = await stores.run(receiver.pipeAll({ members: stores.running as Member[] }, { maxBacklogBytes: 4096 }));
+  const pipes = await stores.run(
+    receiver.pipeAll({ members: stores.running as Member[] }, { maxBacklogBytes: 4096, ...options }),
+  );
   const warnings = catchWarnings(/RXRAFT_PIPE/);
   return {
     stores,

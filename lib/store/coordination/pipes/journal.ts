@@ -46,8 +46,8 @@ const ZERO: Offset = { index: 0, nth: 0, count: 0, bytes: 0 };
 
 /**
  * The transitions that some pipe has still to deliver, and a cursor for each pipe. It is part of the replicated state,
- * so only entries change it, and snapshots and backups carry it. Beyond its bound, it drops the oldest segment: refusing
- * writes instead would let a dead receiver stop the service.
+ * so only entries change it, and snapshots and backups carry it. Beyond its bound, it drops the oldest segment.
+ * `PipeAdmission` refuses actions before that.
  */
 export class Journal {
   /** Emits after each batch that may have changed the journal, and after a restore. */

@@ -1,6 +1,6 @@
 import { calendarOf } from "../../../base/calendar.js";
 import type { PipeStatus } from "../../../core/application-events.js";
-import { findingOf, isBehind, PIPE_DELAY_MS, PIPE_MS } from "../../../events/problems/pipe-rules.js";
+import { findingOf, isBehind, isNearlyFull, PIPE_DELAY_MS, PIPE_MS } from "../../../events/problems/pipe-rules.js";
 import { describeProblem, problemOf } from "../../../events/problems/rules.js";
 import { warnerOf } from "../../../events/warnings.js";
 import { NO_QUERY } from "../../../node/engine/calls/reads.js";
@@ -78,7 +78,7 @@ export class PipeProblems {
 
   private forget(name: string): void {
     this.watched.delete(name);
-    for (const code of ["pipeStuck", "pipeAbandoned", "pipeOverflow", "pipeDelayed"] as const)
+    for (const code of ["pipeStuck", "pipeFull", "pipeAbandoned", "pipeOverflow", "pipeDelayed"] as const)
       this.service.internals.problems.clear(code, name);
   }
 
@@ -91,7 +91,8 @@ export class PipeProblems {
   }
 
   private reviewBacklog(pipe: PipeStatus, watched: Watched, elapsedMs: number): void {
-    const { internals } = this.service;
+    const { internals, admission } = this.service;
+    if (admission.refusing.has(pipe.name) && isNearlyFull(pipe)) internals.problems.raise("pipeFull", findingOf(pipe));
     const wasBehind = watched.isBehind;
     watched.isBehind = isBehind(pipe, wasBehind);
     if (pipe.missed > watched.missed) {

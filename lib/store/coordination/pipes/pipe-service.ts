@@ -11,6 +11,7 @@ import type { Attempt } from "../coordinator.js";
 import { statusOf, watchBacklogs } from "./backlogs.js";
 import { MAX_PIPES, type PipeCommand, type PipeStep } from "./commands.js";
 import type { Cursor, Journal } from "./journal.js";
+import { PipeAdmission } from "./pipe-admission.js";
 import type { Position } from "./rows.js";
 
 /** What pipes need of the machine of a store. */
@@ -47,6 +48,7 @@ export const ENTRY_MS = 3_000;
 /** Serves the pipes on one member: it proposes their entries, and reports their backlogs. It lives as long as its node. */
 export class PipeService {
   readonly journal: Journal;
+  readonly admission: PipeAdmission;
   /** The names of the pipes that this process runs, or queues for. */
   readonly names = new Set<string>();
   readonly unstarted = new Map<string, Unstarted>();
@@ -64,6 +66,7 @@ export class PipeService {
     readonly isInStep: () => boolean,
   ) {
     this.journal = machine.journal;
+    this.admission = new PipeAdmission(this);
     coordination.lifetime.add(
       watchBacklogs(this, merge(this.journal.changes, this.unstartedChanges, this.failureChanges)),
     );

@@ -39,7 +39,7 @@ const HAS_CUSTOM_CODEC = 32;
 /** More than a row takes beside its action, its value and its texts. */
 const ROW_BYTES = 48;
 /** A refusal is cut to this size. It always counts with all of it, because its text may differ between members. */
-const REFUSAL_BYTES = 1_000;
+export const REFUSAL_BYTES = 1_000;
 const NOTHING = new Uint8Array(0);
 
 type Texts = readonly [user?: string | undefined, timer?: string | undefined, refusal?: string | undefined];
@@ -48,8 +48,11 @@ const textsCodec = msgpackCodec<Texts>();
 
 /** What a row counts against the journal's bound. It decides which rows are dropped, so a change needs a new format. */
 export function sizeOf({ action = NOTHING, value = NOTHING, user = "", timer = "", refusal }: Row): number {
-  const textBytes = 3 * (user.length + timer.length) + (refusal === undefined ? 0 : REFUSAL_BYTES);
-  return ROW_BYTES + action.length + value.length + textBytes;
+  return rowBytesOf(action.length + value.length, user + timer) + (refusal === undefined ? 0 : REFUSAL_BYTES);
+}
+
+export function rowBytesOf(encodedBytes: number, texts = ""): number {
+  return ROW_BYTES + encodedBytes + 3 * texts.length;
 }
 
 export function isBefore(a: Position, b: Position): boolean {
