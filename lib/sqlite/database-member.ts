@@ -24,6 +24,7 @@ import { describeProblem, problemOf } from "../events/problems/rules.js";
 import { isOutvoted } from "../events/verdict.js";
 import type { Migrator } from "../node/comparison/context.js";
 import { requireCoordinationService } from "../store/coordination/coordination-service.js";
+import type { PipeService } from "../store/coordination/pipes/pipe-service.js";
 import { estimateBytes } from "../store/pending-bytes.js";
 import { Gate } from "../store/reducer/gate.js";
 import type { Basis } from "../store/sessions/basis.js";
@@ -39,6 +40,7 @@ import { SqliteMigrator } from "./migrations/migrator.js";
 import type { StoredTimer } from "./timers/timer-index.js";
 import { actionOf } from "./timers/timer-rows.js";
 import { WaitingTimers } from "./timers/waiting-timers.js";
+import { admitCall, admitTimer } from "./writing/pipe-room.js";
 import { Rounds } from "./writing/rounds.js";
 import { isSqlBatch, sqlBatchIn } from "./writing/trial/sql-batch.js";
 import type { Caller, Trial, Tried } from "./writing/trial/trial.js";
@@ -194,7 +196,11 @@ export class DatabaseMember implements Migrator, CommandGate {
         traceparent: null,
         bytes: 0,
         run: (trial) =>
-          place > firstFailed ? null : this.waitingTimers.attempt(timer.rowid, () => trial.fire(timer.name, failure)),
+          place > firstFailed
+            ? null
+            : admitTimer(this.pipes, trial, timer, () =>
+                this.waitingTimers.attempt(timer.rowid, () => trial.fire(timer.name, failure)),
+              ),
         onFailure(error) {
           const isOwnFault = fitsNoEntry(error) || (error instanceof StorageError && error.operation === "transaction");
           if (!isOwnFault) firstFailed = Math.min(firstFailed, place); // its own fault might block them for ever
@@ -259,6 +265,10 @@ export class DatabaseMember implements Migrator, CommandGate {
     return Promise.resolve();
   }
 
+  private get pipes(): PipeService {
+    return requireCoordinationService(this.parts.host.node.metrics).pipes as PipeService; // a database has a journal
+  }
+
   private async waitWhile(isHeld: () => boolean, limits: Limits): Promise<void> {
     while (isHeld()) await this.gate.pass(isHeld, limits, () => this.diagnose());
   }
@@ -302,7 +312,8 @@ export class DatabaseMember implements Migrator, CommandGate {
     const run = (trial: Trial, kept?: Tried): Tried => {
       this.requireTrusted();
       if (kept !== undefined) return kept;
-      return this.unlessTooEarly(isSqlBatch(call) ? trial.batch(call) : trial.call(input, callerOf(envelope, call)));
+      const tried = isSqlBatch(call) ? trial.batch(call) : trial.call(input, callerOf(envelope, call));
+      return admitCall(this.pipes, trial, this.unlessTooEarly(tried), "terms" in envelope ? envelope.terms : {});
     };
     // A call that waits in this member can't be lost, so it gets its whole time, like one in the leader's log.
     const { timeoutMs: attemptMs, operation, deadline, signal } = limits;

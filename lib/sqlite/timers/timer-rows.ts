@@ -167,7 +167,7 @@ export class TimerRows {
 
 function timerOf({ rowid, name, time, user, payload, client, is_renewing }: Row): StoredTimer {
   return client === null
-    ? { rowid, name, time, user, payload }
+    ? { rowid, name, time, user, payload, ...(is_renewing === 1 && { wasWill: true }) }
     : { rowid, name, time, user, payload, client: { id: client, isRenewing: is_renewing === 1 } };
 }
 

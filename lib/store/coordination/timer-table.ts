@@ -115,6 +115,8 @@ export interface Timers {
   readonly hasParked: boolean;
   /** When the next timer is due; Infinity if none ever is. */
   readonly nextTime: number;
+  /** Up to so many timers, in the order in which a `FireCommand` would run them. A database runs none that way. */
+  first?(limit: number): Timer[];
   /** Each client that has wills. */
   willOwners(): Iterable<WillOwner>;
   /** Undefined if this client has no wills. */
@@ -267,6 +269,10 @@ export class TimerTable implements Timers {
     }
     const count = fired + failures.length;
     this.fires.next({ type: "ended", index, gone, count, failures, isFull: due.length === limit });
+  }
+
+  first(limit: number): Timer[] {
+    return this.dueRows(Number.MAX_VALUE, limit).map(({ timer }) => timer);
   }
 
   *willOwners(): IterableIterator<WillOwner> {

@@ -67,6 +67,8 @@ export interface Tried {
 export class Trial {
   /** True once SQLite has run out of room. */
   hasFilledDisk = false;
+  /** The share of `PipeAdmission.windowBytes` that its transitions take. */
+  shareOfPipeWindow = 0;
   private readonly schema: number;
   /** By how much the timers have grown in this trial. */
   private timerBytes = 0;
@@ -95,7 +97,7 @@ export class Trial {
 
   /** False if the next work item needs a trial of its own. */
   get takesMore(): boolean {
-    return this.isOpen && !this.admission.isSpent;
+    return this.isOpen && !this.admission.isSpent && this.shareOfPipeWindow < 1;
   }
 
   end(): void {
