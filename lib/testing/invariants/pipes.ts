@@ -11,10 +11,12 @@ export interface ExpectedValue {
   readonly [field: string]: unknown;
 }
 
+export type PipedValue = PipedTransition<unknown, unknown, boolean>;
+
 export interface PipeTerms {
   readonly name: string;
   readonly maxBatch: number;
-  /** False if the journal has room for all transitions of the run. */
+  /** False if the pipe has the default `onOverflow`. */
   readonly mayOverflow: boolean;
 }
 
@@ -73,7 +75,7 @@ export class PipeInvariants {
   }
 
   /** Call this when a consumer gets a batch. Call the returned function if the consumer finishes it. */
-  offered(batch: readonly PipedTransition[], token: number): () => void {
+  offered(batch: readonly PipedValue[], token: number): () => void {
     const { name, maxBatch } = this.terms;
     must(
       batch.length >= 1 && batch.length <= maxBatch,
@@ -100,7 +102,7 @@ export class PipeInvariants {
   }
 
   /** For a gap, the place of its last transition. */
-  #placeOf({ key: _, ...value }: PipedTransition): number {
+  #placeOf({ key: _, ...value }: PipedValue): number {
     const { id, reason, missed } = value;
     const place = this.#owed.findLastIndex((each) => each.id === id);
     const owed = this.#owed[place];
@@ -114,22 +116,22 @@ export class PipeInvariants {
     return place;
   }
 
-  #keepsKey({ id, key }: PipedTransition): void {
+  #keepsKey({ id, key }: PipedValue): void {
     const earlier = this.#keys.get(id) ?? key;
     must(key === earlier, "a repeat has the same key", () => `${id} has the keys ${textOf([earlier, key])}`);
     this.#keys.set(id, key);
   }
 
-  #isPossibleGap(gap: PipedTransition & { readonly missed: number }, first: number, token: number): void {
+  #isPossibleGap(gap: PipedValue & { readonly missed: number }, first: number, token: number): void {
     const { name, mayOverflow } = this.terms;
     must(gap.missed > 0 && first > 0, GENUINE, () => `${name} announces the impossible gap ${textOf(gap)}`);
     // On a slow clock, a holder outlasts its lock. It then misses the rows that its successor has delivered.
     const isFenced = [...this.#next.keys()].some((other) => other > token);
-    must(mayOverflow || isFenced, "only a full journal drops transitions", () => `${name} announces ${textOf(gap)}`);
+    must(mayOverflow || isFenced, "only dropOldest drops transitions", () => `${name} announces ${textOf(gap)}`);
   }
 
   /** @param next undefined for the first value of a holder. */
-  #follows(value: PipedTransition, first: number, next: number | undefined): void {
+  #follows(value: PipedValue, first: number, next: number | undefined): void {
     const claim = (): string => `${this.terms.name} delivers ${textOf(value)}`;
     const due = next ?? this.#reached;
     must(first <= due, COMPLETE, () => `${claim()}, and skips ${first - due} from ${String(this.#owed[due]?.id)} on`);

@@ -4,8 +4,7 @@ import type { Clock } from "../../../base/ports.js";
 import { BACKLOG_BYTES } from "../../../store/coordination/pipes/commands.js";
 import type { HoldingContext } from "../../../store/jobs/while-holding.js";
 import { type Pipe, pipeTransitions } from "../../../store/pipes/pipe-transitions.js";
-import type { PipedTransition } from "../../../store/pipes/piped-transition.js";
-import { type ExpectedValue, PipeInvariants } from "../../invariants/pipes.js";
+import { type ExpectedValue, type PipedValue, PipeInvariants } from "../../invariants/pipes.js";
 import { Dice } from "../plan.js";
 import { Receiver, ReceiverFault } from "./receiver.js";
 
@@ -13,6 +12,8 @@ import { Receiver, ReceiverFault } from "./receiver.js";
 export interface PipeWorld {
   readonly seed: number;
   readonly clock: Clock;
+  /** True if the workload can wait for a full pipe. */
+  readonly mayRefuse?: boolean;
   readonly count: (situation: string) => void;
   readonly note?: (text: string) => void;
   /** Gets the broken invariants, and every error of a pipe that its receiver has not caused. */
@@ -28,7 +29,7 @@ export interface PipeHost {
 
 interface PlannedPipe {
   readonly name: string;
-  /** Some pipes are added to a cluster that has transitions already. */
+  /** Some pipes are added to a cluster that has transitions already. No pipe judges the calls from before that. */
   readonly addedAt: number;
   readonly maxBatch: number;
   readonly receiver: Receiver;
@@ -38,6 +39,8 @@ interface PlannedPipe {
 /** A full journal, and a start or a delivery that a fault delays, are process warnings. */
 export const PIPE_WARNINGS = /RXRAFT_PIPE_(WAITS|BACKLOG|OVERFLOW|STUCK)/;
 const SMALL_BOUNDS = [BACKLOG_BYTES.min, BACKLOG_BYTES.min, 4 * BACKLOG_BYTES.min];
+/** A dead receiver fills this in a busy run. Its last quarter takes the calls under way, and the wills. */
+const FILLING_BOUNDS = [4 * BACKLOG_BYTES.min];
 /** No run has this many bytes of transitions. */
 const LARGE_BOUNDS = [4 << 20, BACKLOG_BYTES.default];
 
@@ -47,20 +50,28 @@ export class Pipes {
   readonly #planned: readonly PlannedPipe[];
   /** Each run of a member picks its own, so the journal's bound changes with the holder. */
   readonly #bounds: readonly number[];
+  readonly #onOverflow: { readonly onOverflow?: "dropOldest" };
   readonly #running: { readonly host: PipeHost; readonly pipe: Pipe }[] = [];
   #isStopped = false;
 
   constructor(private readonly world: PipeWorld) {
     const dice = (this.#dice = new Dice(world.seed, "pipes"));
     const mayOverflow = dice.chance(0.5);
-    this.#bounds = mayOverflow ? SMALL_BOUNDS : LARGE_BOUNDS;
+    const hasDeadReceiver =
+      !mayOverflow && world.mayRefuse === true && new Dice(world.seed, "dead receiver").chance(0.7);
+    this.#bounds = mayOverflow ? SMALL_BOUNDS : hasDeadReceiver ? FILLING_BOUNDS : LARGE_BOUNDS;
+    this.#onOverflow = mayOverflow ? { onOverflow: "dropOldest" } : {};
     this.#planned = ["webhook", "audit"].slice(0, dice.whole(1, 2)).map((name) => {
       const maxBatch = dice.pick([1, 1, 3, 100]);
       return {
         name,
-        addedAt: dice.pick([0, dice.between([0, 3000])]),
+        addedAt: hasDeadReceiver ? 0 : dice.pick([0, dice.between([0, 3000])]),
         maxBatch,
-        receiver: new Receiver(new Dice(world.seed, `receiver of ${name}`), world.clock),
+        receiver: new Receiver(
+          new Dice(world.seed, `receiver of ${name}`),
+          world.clock,
+          hasDeadReceiver && name === "webhook",
+        ),
         invariants: new PipeInvariants({ name, maxBatch, mayOverflow }, world.count),
       };
     });
@@ -101,12 +112,14 @@ export class Pipes {
     const { name, maxBatch, invariants } = planned;
     const { onError } = this.world;
     const dice = this.#dice;
-    const consume = (batch: readonly PipedTransition[], context: HoldingContext): unknown => {
+    const consume = (batch: readonly PipedValue[], context: HoldingContext): unknown => {
       const send = (): Promise<void> => this.#send(planned, host, batch, context);
       return dice.chance(0.5) ? send() : defer(send);
     };
     const pipe = pipeTransitions(host.store, name, consume, {
       maxBatch,
+      ...this.#onOverflow,
+      includeRefusals: true, // a gap counts them, so the invariants must see them
       maxBacklogBytes: dice.pick(this.#bounds),
       ttlMs: dice.pick([1000, 1500, 3000]),
       retryDelayMs: 20,
@@ -126,7 +139,7 @@ export class Pipes {
   async #send(
     { name, receiver, invariants }: PlannedPipe,
     host: PipeHost,
-    batch: readonly PipedTransition[],
+    batch: readonly PipedValue[],
     { signal, fencingToken }: HoldingContext,
   ): Promise<void> {
     const { note, onError } = this.world;

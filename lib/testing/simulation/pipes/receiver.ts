@@ -9,18 +9,20 @@ export class ReceiverFault extends Error {
 
 const LONGEST_OUTAGE_MS = 5_000;
 
-/** The service at the end of a pipe. Until it is healed, it may be flaky, slow, or down for a while. */
+/** The service at the end of a pipe. Until it is healed, it may be flaky, slow, down for a while, or dead. */
 export class Receiver {
   readonly #failureRate: number;
   readonly #outageRate: number;
   readonly #longestCallMs: number;
-  #downUntil = 0;
+  #downUntil: number;
   #isHealed = false;
 
   constructor(
     private readonly dice: Dice,
     private readonly clock: Clock,
+    isDead: boolean,
   ) {
+    this.#downUntil = isDead ? Infinity : 0;
     this.#failureRate = dice.pick([0, 0.1, 0.4]);
     this.#outageRate = dice.pick([0, 0.02, 0.1]);
     this.#longestCallMs = dice.pick([0, 20, 400]);

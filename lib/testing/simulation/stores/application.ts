@@ -9,6 +9,7 @@ import {
   JobError,
   KeyReusedError,
   LockLostError,
+  OverloadedError,
   ProposalIndeterminateError,
 } from "../../../base/errors.js";
 import { pause } from "../../../base/waits.js";
@@ -399,6 +400,8 @@ export class Application {
 
   /** @throws an error that the interface of a store does not name. */
   #excuse(error: unknown): null {
+    if (error instanceof OverloadedError && error.resource.includes("pipe"))
+      this.cluster.count("checked", "refusal by a full pipe");
     if (error === GIVEN_UP || isRefusal(error)) return null;
     if (error instanceof AccessError && error.message === PROXY_REFUSAL) return null;
     throw error;

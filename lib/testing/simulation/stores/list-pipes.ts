@@ -16,6 +16,7 @@ export class ListPipes extends Pipes {
     super({
       seed: cluster.seed,
       clock: cluster.clock,
+      mayRefuse: true,
       count: (situation) => cluster.count("checked", situation),
       note: (text) => cluster.note(text),
       onError: (error) => {

@@ -133,6 +133,9 @@ export class Stores {
         ...this.#clients.map(({ page }) => page?.backlog ?? null),
         ...this.#clients.map(({ name, server }) => (server?.isRunning ? `the server of ${name} has a visitor` : null)),
         ...members().map(({ application }) => application.backlog),
+        ...members().map(
+          ({ store }) => store.metrics.value.problems.find(({ code }) => code === "pipeFull")?.message ?? null,
+        ),
       ].find((text) => text !== null) ?? null;
     await this.#await(backlog);
     for (const { application } of this.#clients) application?.prove();
