@@ -237,7 +237,7 @@ tests:
           - exp_labels: { severity: warning, job: shop, pipe: hook }
             exp_annotations:
               summary: The backlog of the pipe hook is at 50% of its bound
-              description: At the bound, it loses the oldest transitions. Check its receiver, raise maxBacklogBytes, or if it is retired, run rxraft reset-pipe.
+              description: At three quarters, it refuses writes. Check its receiver, raise maxBacklogBytes, or if it is retired, run rxraft reset-pipe.
       - { eval_time: 8m, alertname: RxraftPipeBehind }
 
   - name: each pipe that is behind has its alert

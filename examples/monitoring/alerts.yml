@@ -206,7 +206,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The backlog of the pipe {{ $labels.pipe }} is at {{ $value | humanizePercentage }} of its bound"
-          description: At the bound, it loses the oldest transitions. Check its receiver, raise maxBacklogBytes, or if it is retired, run rxraft reset-pipe.
+          description: At three quarters, it refuses writes. Check its receiver, raise maxBacklogBytes, or if it is retired, run rxraft reset-pipe.
       # Not `increase`, which takes the replay of a restarted member for a loss, and misses one before the first scrape.
       - alert: RxraftPipeOverflow
         expr: >-

@@ -14,7 +14,7 @@ export const delivering = pipeTransitions(
     const settled: Order[] = [];
     for (const { transaction, value, reason, missed } of batch) {
       const settles = transaction === "pay" || transaction === "cancel" || transaction === "expire";
-      if (settles && value) settled.push(value); // a refused transaction has no value
+      if (settles) settled.push(value);
       if (reason === "overflow") console.error(`the webhook has missed up to ${missed} orders; reconcile its receiver`);
       if (reason === "start") await db.migrate(migrations.length); // retries a migration that needs the pipe
     }
