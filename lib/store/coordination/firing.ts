@@ -118,12 +118,14 @@ export class Firing {
   }
 
   private async proposeCommand(wanted: number, limits: Limits): Promise<LogIndex | null> {
-    const limit = this.coordinationService.pipes?.admission.limitOfFiring(this.timers, wanted) ?? wanted;
+    const stamp = this.stamps.next();
+    const limit =
+      this.coordinationService.pipes?.admission.limitOfFiring(this.timers, wanted, stamp.clusterTime) ?? wanted;
     if (limit === 0) {
       this.failedAt = this.stamps.calendar.now();
       return null;
     }
-    const command: FireCommand = { type: "fire", format: TIME_FORMAT, limit, ...this.stamps.next() };
+    const command: FireCommand = { type: "fire", format: TIME_FORMAT, limit, ...stamp };
     return (await this.coordinationService.propose(command, limits)).index;
   }
 }

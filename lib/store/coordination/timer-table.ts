@@ -115,8 +115,8 @@ export interface Timers {
   readonly hasParked: boolean;
   /** When the next timer is due; Infinity if none ever is. */
   readonly nextTime: number;
-  /** Up to so many timers, in the order in which a `FireCommand` would run them. A database runs none that way. */
-  first?(limit: number): Timer[];
+  /** Up to so many timers, in the order in which a `FireCommand` would run them from `now` on. A database runs none that way. */
+  first?(limit: number, now: number): Timer[];
   /** Each client that has wills. */
   willOwners(): Iterable<WillOwner>;
   /** Undefined if this client has no wills. */
@@ -271,8 +271,9 @@ export class TimerTable implements Timers {
     this.fires.next({ type: "ended", index, gone, count, failures, isFull: due.length === limit });
   }
 
-  first(limit: number): Timer[] {
-    return this.dueRows(Number.MAX_VALUE, limit).map(({ timer }) => timer);
+  first(limit: number, now: number): Timer[] {
+    const rows = new Set([...this.dueRows(now, limit), ...this.dueRows(Number.MAX_VALUE, limit)]);
+    return [...rows].slice(0, limit).map(({ timer }) => timer);
   }
 
   *willOwners(): IterableIterator<WillOwner> {

@@ -6,6 +6,7 @@ import type { Codec, Committed, StateMachine } from "../../base/ports.js";
 import { type Warn, warn } from "../../base/warning.js";
 import type { LogIndex } from "../../core/entry.js";
 import { warnerOf } from "../../events/warnings.js";
+import type { BugWarnings } from "../bug-warnings.js";
 import type { EntryContext } from "../context.js";
 import type { PipeStep } from "../coordination/pipes/commands.js";
 import type { TimerTable } from "../coordination/timer-table.js";
@@ -115,6 +116,7 @@ export interface LocalOutcomes {
   readonly isFrozen: boolean;
   /** See the option `context`. */
   readonly hasContext: boolean;
+  readonly bugs: BugWarnings;
   readonly hosting: Hosting<Reduced>;
   readonly transitions: Pick<TransitionFeed<unknown, unknown>, "values" | "beginWith">;
 }
@@ -144,6 +146,7 @@ export function storeMachine<S, A>(
     stored: () => held.stored(),
     resultCodec: result === undefined ? null : resultCodec,
     exceptions,
+    bugs,
     format: isFrozen ? PROTOTYPE_FORMAT : 0,
     isFrozen,
     transitions: recorder.feed,

@@ -1,16 +1,19 @@
 import { isStamped } from "../../store/coordination/stamps.js";
+import { nextRetry, type Retry } from "../../store/coordination/timer-table.js";
 import type { LogIndex, NodeId } from "../../core/entry.js";
 import type { LoggedCommand, LoggedResult } from "../../store/sessions/session-command.js";
 import { must } from "../invariants.js";
 import type { SimulatedCluster } from "../simulated-cluster.js";
 import type { TaggedCommand } from "../simulation/machines.js";
-import type { ListAction, Ring } from "../simulation/stores/lists.js";
+import { hasBug, type ListAction, REFUSAL, type Ring } from "../simulation/stores/lists.js";
 import { textOf } from "./clients.js";
 import { FAIR_CLOCK_RATES } from "../simulation/plan.js";
 
 /** What a server's reducer has got for one entry. */
 export interface Reduction {
   readonly now: number;
+  /** That of the reducer. */
+  readonly version: number;
   readonly rings: readonly Ring[];
 }
 
@@ -19,13 +22,14 @@ interface Pending {
   /** Infinity for a will. */
   readonly time: number;
   readonly client: LogIndex | null;
+  readonly retry?: Retry | undefined;
 }
 
 /** No right clock of a simulation is off by this much. */
 export const WRONG_CLOCK_MS = 8 * 3_600_000;
 /** A client is promised this much silence after an entry of its session, on a member's clock. */
 const SILENCE_MS = 9_000;
-const ONCE = "a timer fires once";
+const ONCE = "a timer fires once, unless it is refused on purpose or cancelled";
 const IN_TOUCH = "no will of a client that stays in touch fires";
 
 /** Follows the timers and wills in the log, and compares them with what the reducers get. */
@@ -48,9 +52,21 @@ export class TimerInvariants {
     private readonly areClocksFair: boolean,
   ) {}
 
-  /** The name of a timer or will that has not fired; null if there is none. */
+  /** The name of a timer or will that has not been tried; null if there is none. */
   get someName(): string | null {
-    return this.#pending.keys().next().value ?? null;
+    return [...this.#pending.values()].find(({ retry }) => retry === undefined)?.ring.name ?? null;
+  }
+
+  get parkedNames(): string[] {
+    return [...this.#pending].flatMap(([name, { retry }]) => (retry === undefined ? [] : name));
+  }
+
+  migrated(): void {
+    for (const pending of this.#retriesUpTo(Infinity)) {
+      this.#pending.delete(pending.ring.name);
+      this.#pending.set(pending.ring.name, { ...pending, retry: undefined });
+      this.cluster.count("checked", "parked timer in a migration");
+    }
   }
 
   /** True for a timer that has not fired, and for a will whose client has not been found gone. */
@@ -92,7 +108,7 @@ export class TimerInvariants {
     this.#noteSessions(index, command, result);
     if (command.type === "fire") {
       for (const [session, activeIndex] of command.silent ?? []) this.#silent(index, session, activeIndex);
-      this.#fired(index, command.limit, reduction?.rings ?? []);
+      this.#fired(index, command.limit, reduction?.rings ?? [], reduction?.version ?? 0);
     }
     const { type, timer } = (action?.command ?? {}) as Partial<ListAction>;
     if (timer === undefined || type === "refuse" || command.type !== "command") return;
@@ -153,8 +169,9 @@ export class TimerInvariants {
     }
   }
 
-  #fired(index: LogIndex, limit: number, rings: readonly Ring[]): void {
-    const due = [...this.#pending.values()].filter(({ time }) => time <= this.#now).sort((a, b) => a.time - b.time);
+  #fired(index: LogIndex, limit: number, rings: readonly Ring[], version: number): void {
+    const untried = [...this.#pending.values()].filter(({ time, retry }) => retry === undefined && time <= this.#now);
+    const due = [...untried.sort((a, b) => a.time - b.time), ...this.#retriesUpTo(this.#now)];
     for (const ring of rings) {
       const pending = this.#pending.get(ring.name);
       must(
@@ -166,7 +183,9 @@ export class TimerInvariants {
       const earlyMs = (pending?.time ?? 0) - this.#now;
       must(earlyMs <= 0, "a timer never fires early", () => `entry ${index} fires ${ring.name} ${earlyMs} ms early`);
       this.#pending.delete(ring.name);
-      if (ring.repeats > 0)
+      if (hasBug(ring, version))
+        this.#pending.set(ring.name, { ...(pending as Pending), retry: nextRetry(this.#now, pending?.retry) });
+      else if (ring.repeats > 0 && ring.fails !== REFUSAL)
         this.#pending.set(ring.name, { ring: { ...ring, repeats: ring.repeats - 1 }, time: this.#now, client: null });
       this.cluster.count("checked", "timer");
     }
@@ -176,5 +195,10 @@ export class TimerInvariants {
       ONCE,
       () => `entry ${index} fires ${textOf(rings)}, not ${textOf(expected)}`,
     );
+  }
+
+  #retriesUpTo(now: number): Pending[] {
+    const parked = [...this.#pending.values()].filter(({ retry }) => retry !== undefined && retry.time <= now);
+    return parked.sort((a, b) => (a.retry as Retry).time - (b.retry as Retry).time);
   }
 }

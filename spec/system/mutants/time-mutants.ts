@@ -26,14 +26,21 @@ export const TIME_MUTANTS: readonly Mutant[] = [
   {
     name: "keeps a timer that has fired",
     file: "lib/store/coordination/timer-table.ts",
-    edits: [["this.put(row.timer.name, undefined);", ""]],
+    edits: [["this.put(timer.name, undefined);", ""]],
     circumstances: TIMERS,
     expectedFailure: /a timer fires once/,
   },
   {
+    name: "drops a timer that meets a bug",
+    file: "lib/store/sessions/judged-batch.ts",
+    edits: [["parks: command.format === PARKING_FORMAT", "parks: false"]],
+    circumstances: TIMERS,
+    expectedFailure: /a timer fires once, unless it is refused on purpose or cancelled/,
+  },
+  {
     name: "fires the timers of the next second too",
     file: "lib/store/coordination/timer-table.ts",
-    edits: [["row.timer.time > now", "row.timer.time > now + 1000"]],
+    edits: [["row.time > now", "row.time > now + 1000"]],
     circumstances: TIMERS,
     expectedFailure: /a timer never fires early/,
   },

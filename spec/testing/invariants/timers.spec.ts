@@ -15,7 +15,7 @@ describe("the invariants of wills", () => {
   /** Applies an entry whose proposer has found the session silent since `activeIndex`. */
   function fire(index: number, activeIndex: number, rings: Ring[]): void {
     const command = { type: "fire", format: TIME_FORMAT, limit: 4, silent: [[SESSION, activeIndex]] };
-    timers.reduced("n1", index, { now: 0, rings });
+    timers.reduced("n1", index, { now: 0, version: 0, rings });
     timers.applied(index, command as never, APPLIED, null);
   }
 

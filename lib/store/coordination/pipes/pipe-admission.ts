@@ -99,11 +99,11 @@ export class PipeAdmission {
   }
 
   /** Lowers the `limit` of an entry that fires the timers of a reducer, to 0 if the first one must wait. */
-  limitOfFiring(timers: Timers, limit: number): number {
+  limitOfFiring(timers: Timers, limit: number, now: number): number {
     if (!this.pipes.journal.cursors.some(({ name }) => this.holdsTimers(name))) return limit;
     const { windowBytes } = this;
     let bytesBefore = 0;
-    for (const [count, timer] of (timers.first?.(limit) ?? []).entries()) {
+    for (const [count, timer] of (timers.first?.(limit, now) ?? []).entries()) {
       const bytes = rowBytesOf(timer.payload?.length ?? 0, timer.name);
       if (bytesBefore >= windowBytes || this.refusalOfTimer(bytes, timer) !== null) return count;
       bytesBefore += bytes + REFUSAL_BYTES;

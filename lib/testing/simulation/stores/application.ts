@@ -229,7 +229,10 @@ export class Application {
     const kind = dice.pick(["plain", "plain", "plain", "key", "key", "repeat", "repeat", "reuse"] as const);
     const key = kind === "plain" ? undefined : ((kind === "reuse" ? earlier?.key : null) ?? `key ${keyed.length}`);
     const change = nextAction(dice, user === "" ? dice.pick(USERS) : user);
-    const command = this.stores.time !== null && dice.chance(0.6) ? { ...change, timer: nextTimer(dice) } : change;
+    const command =
+      this.stores.time !== null && dice.chance(0.6)
+        ? { ...change, timer: nextTimer(dice, this.parts.version ?? 0) }
+        : change;
     const action = (kind === "repeat" ? earlier : null) ?? states.newAction(this.#name, command, user, key);
     if (key !== undefined) keyed.push(action);
     const signal = dice.chance(0.1) ? this.#givingUp(dice.between([0, 100])) : undefined;

@@ -5,7 +5,7 @@ import type { SimulatedCluster } from "../../simulated-cluster.js";
 import { isRefusal } from "../clients.js";
 import type { TaggedCommand } from "../machines.js";
 import { Pipes } from "../pipes/pipes.js";
-import { type ListAction, REFUSAL, type Ring } from "./lists.js";
+import { hasBug, type ListAction, REFUSAL, type Ring } from "./lists.js";
 
 /** The pipes of the `store` workload. What they must deliver follows from the entries that reach the reducer. */
 export class ListPipes extends Pipes {
@@ -27,7 +27,10 @@ export class ListPipes extends Pipes {
   }
 
   /** Call this whenever a server's `Probe` has applied an entry. */
-  reduced({ index, command, firing, entryContext, user = entryContext?.user }: StoreEntry<unknown>): void {
+  reduced(
+    { index, command, firing, entryContext, user = entryContext?.user }: StoreEntry<unknown>,
+    version: number,
+  ): void {
     const now = entryContext?.now;
     const common = { index, ...(user !== "" && { user }), ...(now !== 0 && { now }) };
     if (firing === undefined) {
@@ -35,10 +38,12 @@ export class ListPipes extends Pipes {
       return this.happened({ ...common, id: `${index}:1`, origin: "dispatch", action: command, refusal });
     }
     for (const [at, action] of (command as readonly TaggedCommand[]).entries()) {
-      const { name, when, setBy } = action.command as Ring;
+      const { name, when, setBy, fails } = action.command as Ring;
+      if (hasBug(action.command as Ring, version)) continue;
+      const refusal = fails === REFUSAL ? REFUSAL : undefined;
       const origin = when === "gone" && !this.#fired.has(setBy) ? "will" : "timer";
       this.#fired.add(setBy);
-      this.happened({ ...common, id: `${index}:${at + 1}`, origin, action, timer: name });
+      this.happened({ ...common, id: `${index}:${at + 1}`, origin, action, timer: name, refusal });
     }
   }
 

@@ -42,6 +42,8 @@ export interface TimerOrder {
   readonly name: string;
   readonly when: number | "gone" | "never";
   readonly repeats: number;
+  /** Its action is refused on purpose, or meets a bug in the releases up to this version. */
+  readonly fails?: "on purpose" | number;
 }
 
 /** The action of a timer. It changes no list, so that a replay of the actions alone gives the same results. */
@@ -83,7 +85,7 @@ export function nextAction(dice: Dice, user: User): ListAction {
   return { type, user, item: dice.pick(["a", "b", "c", "d", "e", "1", "2"]), value: dice.whole(1, 1e9) };
 }
 
-export function nextTimer(dice: Dice): TimerOrder {
+export function nextTimer(dice: Dice, version: number): TimerOrder {
   const when = dice.pick([
     -100,
     0,
@@ -98,17 +100,25 @@ export function nextTimer(dice: Dice): TimerOrder {
     name: `${when === "gone" && dice.chance(0.8) ? "will" : "timer"} ${dice.whole(1, 8)}`,
     when,
     repeats: dice.pick([0, 0, 0, 2]),
+    ...(dice.chance(0.2) && { fails: dice.pick([REFUSAL, version, version] as const) }),
   };
+}
+
+export function hasBug({ fails }: TimerOrder, version: number): boolean {
+  return typeof fails === "number" && version <= fails;
 }
 
 /** Does what an action asks of the timers. */
 export function setTimers(
   { id, command }: TaggedCommand,
   { now, at, whenGone, cancel }: ReducerContext<TaggedCommand>,
+  version: number,
 ): void {
   const action = command as ListAction | Ring;
   if (action.type === "ring") {
     if (action.repeats > 0) at(action.name, now, { id, command: { ...action, repeats: action.repeats - 1 } });
+    if (action.fails === REFUSAL) throw new Error(REFUSAL);
+    if (hasBug(action, version)) throw new TypeError("a bug of this release");
   } else if (action.timer !== undefined) {
     const { name, when } = action.timer;
     const ringing = { id, command: { ...action.timer, type: "ring", setBy: id } satisfies Ring };

@@ -96,7 +96,7 @@ export class Programs {
       (of: number) =>
       (state: Lists, tagged: TaggedCommand, context?: ReducerContext<TaggedCommand>): Lists => {
         const action = tagged.command as ListAction | Ring;
-        if (context !== undefined) setTimers(tagged, context);
+        if (context !== undefined) setTimers(tagged, context, of);
         return action.type === "ring" ? state : after(state, action, of);
       };
     const result = (state: Lists, { command }: TaggedCommand): Counts => countsOf(state, command as ListAction);
@@ -105,10 +105,11 @@ export class Programs {
       before: reducerOf(from),
       up: (old: Lists) => migrated(old, from + 1),
       initial: { ...this.initial, shape: from },
+      timers: (action) => action,
       ...(hasOldResults && { result }),
     });
     const migrations = Array.from({ length: version }, (_, from) => [from + 1, migrationFrom(from)] as const);
-    const machine = storeMachine<Lists, TaggedCommand>({
+    const machine: ReturnType<typeof storeMachine<Lists, TaggedCommand>> = storeMachine<Lists, TaggedCommand>({
       reducer: reducerOf(version),
       initial: { ...this.initial, shape: version },
       version,
@@ -120,13 +121,17 @@ export class Programs {
         const { index, command, firing, entryContext } = entry;
         if (firing === undefined) onAction?.(entry);
         const outcome = apply();
-        this.stores.pipes?.reduced(entry);
+        const { version: applied } = machine.evolution;
+        this.stores.pipes?.reduced(entry, applied);
         const rings = firing === undefined ? [] : (command as TaggedCommand[]).map((tagged) => tagged.command as Ring);
         if (entryContext !== undefined)
-          this.cluster.guard(() => this.stores.time?.timers.reduced(id, index, { now: entryContext.now, rings }));
+          this.cluster.guard(() =>
+            this.stores.time?.timers.reduced(id, index, { now: entryContext.now, version: applied, rings }),
+          );
         return outcome;
       },
     });
+    machine.bugs.noteParked = () => this.cluster.count("calls", "a timer meets a bug"); // instead of a warning
     const tryOut = machine.comparableAfter.bind(machine);
     machine.comparableAfter = (migration) => {
       this.stores.states.tried(id, migration, machine.stored().index);

@@ -152,7 +152,7 @@ export class Stores {
     let running = this.#clients.length;
     for (const { application } of this.#clients) void application?.stop().then(() => (running -= 1));
     await this.#await(() => (running > 0 ? "a client does not stop" : this.pipes === null ? this.#leftClaim : null));
-    if (this.time !== null) await this.#fireAll(this.time);
+    if (this.time !== null) await this.#fireAll(this.time, serving);
     if (this.pipes !== null) await this.#drain(this.pipes);
   }
 
@@ -171,9 +171,16 @@ export class Stores {
     return this.locks.hasClaims ? "a claim is left" : null;
   }
 
-  async #fireAll({ timers }: Time): Promise<void> {
+  /** An operator cancels the timers whose bug no release has mended. */
+  async #fireAll({ timers }: Time, [member]: readonly Member[]): Promise<void> {
     this.closeSessions();
     await this.#await(() => timers.someName && `${timers.someName} has not fired`, 3 * SETTLE_MS);
+    if (member === undefined) return;
+    const { run, application } = member;
+    for (const name of timers.parkedNames)
+      run.inApplication(() => application.setTimer({ name, when: "never", repeats: 0 }));
+    await this.#await(() => timers.parkedNames[0] ?? application.backlog);
+    this.closeSessions();
   }
 
   /** The pipes keep their claims until they have delivered the last will. */
@@ -270,6 +277,7 @@ export class Stores {
     if (logged.type === "initial") this.states.began(index, logged);
     if (logged.type === "migrate") {
       this.states.migrated(index, logged);
+      this.time?.timers.migrated();
       this.pipes?.migrated(index);
     }
     if (action !== null) this.states.applied(index, action, ("version" in logged ? logged.version : 0) ?? 0);
