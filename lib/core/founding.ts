@@ -7,7 +7,7 @@ import { advanceTerm, setLeader } from "./roles.js";
 import type { RaftState } from "./state.js";
 import { Strangers } from "./strangers.js";
 import type { FoundInput } from "./turn.js";
-import { foundingVersions, withVersions } from "./versions.js";
+import { awaitsReport, foundingVersions, withVersions } from "./versions.js";
 
 /**
  * The state of a server that is founding (bootstrapping) a new cluster. The founders are the servers in the option
@@ -174,7 +174,8 @@ export function continueFounding(raft: RaftState, founding: Founding): void {
   const { voters } = founding.configuration;
   const others = voters.filter((id) => id !== raft.id);
   const answerOf = (id: NodeId): FounderAnswer | undefined => freshAnswerOf(raft, founding, id);
-  const silent = others.filter((id) => answerOf(id) === undefined);
+  const isFirst = others.every((id) => raft.id < id);
+  const silent = others.filter((id) => answerOf(id) === undefined || (isFirst && awaitsReport(raft, id)));
   const members = others.filter((id) => (answerOf(id)?.history ?? 0) !== 0);
   const disagreeing = others.filter((id) => {
     const answer = answerOf(id);
@@ -187,7 +188,7 @@ export function continueFounding(raft: RaftState, founding: Founding): void {
   const isHeldBack = founding.isManual && !founding.isPermitted;
   // A server that follows a leader is about to join that leader's cluster, or to refuse it.
   const isFree = raft.joinedHistory === 0;
-  if (isComplete && !isHeldBack && isFree && others.every((id) => raft.id < id)) return found(raft, founding);
+  if (isComplete && !isHeldBack && isFree && isFirst) return found(raft, founding);
   if ((!isComplete || isHeldBack) && raft.now >= founding.reportAt)
     reportDelay(raft, founding, { silent, members, disagreeing });
   if (raft.now < founding.askAt) return;

@@ -80,6 +80,11 @@ export function isReportNeeded(raft: RaftState): boolean {
   return agreed.format > 0 && !isVoter(effective.configuration, raft.id, raft.incarnation);
 }
 
+/** True if a founder's versions are missing. One lost report would otherwise give a new cluster an old format. */
+export function awaitsReport(raft: RaftState, founder: NodeId): boolean {
+  return raft.options.versions !== undefined && reportedBy(raft, founder) === undefined;
+}
+
 /** The versions of a new cluster: the highest that all its founders read. */
 export function foundingVersions(raft: RaftState, founders: Configuration): Versions {
   return lowestOf(founders.voters.map((id) => reportedBy(raft, id) ?? NO_VERSIONS));

@@ -5,7 +5,7 @@ import { MemoryDisk, type MemoryNetwork } from "../../lib/index.js";
 
 /**
  * Lets members pass for those of a release that knows no formats: they send no report of their versions, and get none.
- * A cluster that they found has format 0. Delete a member from the returned set to upgrade it.
+ * They can't found a cluster, so start them on `earlierDisks`. Delete a member from the returned set to upgrade it.
  */
 export function earlierMembers(network: MemoryNetwork, ...ids: string[]): Set<string> {
   const earlier = new Set(ids);

@@ -5,7 +5,7 @@ import { DivergedError } from "../../../lib/index.js";
 import { openTestDatabases } from "../../../lib/testing/test-databases.js";
 import { NOTES, SHOUTED_NOTES } from "../../ops/http/served-cluster.js";
 import { PROGRAM } from "../../sqlite/databases.js";
-import { earlierMembers } from "../../support/earlier-members.js";
+import { earlierDisks, earlierMembers } from "../../support/earlier-members.js";
 import { type Program, RolloutCluster } from "../../support/rollout-cluster.js";
 import type { Cases } from "./case.js";
 import { catchWarnings } from "../../support/warnings.js";
@@ -53,6 +53,7 @@ export const STATE_CASES: Cases<typeof STATE_PROBLEMS> = {
 
   async upgradeBlocked({ sees, seesHealth }) {
     const cluster = new RolloutCluster();
+    for (const [id, disk] of earlierDisks(cluster.ids, 0, [])) cluster.disks.set(id, disk);
     const earlier = earlierMembers(cluster.network, "c");
     await restarted(cluster, "abc", NOTES);
     await cluster.lead("a");

@@ -84,10 +84,7 @@ export class Upgrades {
       this.wanted = null;
       for (const [call, needed] of this.waiting) if (covers(agreed, needed)) call.resolve(agreed);
     }
-    // The founder whose id sorts first writes the first configuration.
-    const founder = core.founding?.configuration.voters[0];
-    if (founder !== undefined && messages.some(({ to, message }) => to === founder && message.type === "introduction"))
-      this.send(founder, NO_VERSIONS);
+    if (core.committedMembership.index === 0) this.reportToFounder(messages);
     this.reportIfDue(now);
     if (this.blockedSince < Infinity || this.agreed.format < MIN_FORMAT) this.reportBlocked(now);
   }
@@ -114,6 +111,13 @@ export class Upgrades {
 
   end(state: "stopped" | "failed"): void {
     for (const call of this.waiting.keys()) call.reject(new StoppedError(state));
+  }
+
+  /** The founder whose id sorts first writes the first configuration. A node without `peers` doesn't know which that is. */
+  private reportToFounder(messages: TurnOutput["messages"]): void {
+    const first = this.node.core.founding?.configuration.voters[0];
+    for (const { to, message } of messages)
+      if (message.type === "introduction" && to === (first ?? to)) this.send(to, NO_VERSIONS);
   }
 
   private reportIfDue(now: number): void {

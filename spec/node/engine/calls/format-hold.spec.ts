@@ -1,4 +1,4 @@
-import { MIN_FORMAT, versionsOf } from "../../../../lib/core/versions.js";
+import { FORMAT, MIN_FORMAT, versionsOf } from "../../../../lib/core/versions.js";
 import { msgpackCodec, NotLeaderError, sessionCodec, TimeoutError } from "../../../../lib/index.js";
 import { MemoryDisk, MemoryStorage } from "../../../../lib/node/storage/memory.js";
 import { decodeConfiguration } from "../../../../lib/core/configuration.js";
@@ -16,7 +16,8 @@ describe("a node in a cluster whose member c has not reported the format", () =>
   let earlier: Set<string>;
 
   beforeEach(async () => {
-    cluster = new MemoryCluster({ isFounded: false });
+    cluster = new MemoryCluster();
+    for (const [id, disk] of earlierDisks(cluster.ids, 0, [])) cluster.disks.set(id, disk);
     earlier = earlierMembers(cluster.network, "c");
     await Promise.all(cluster.ids.map((id) => cluster.start(id)));
     await lead("a");
@@ -92,6 +93,19 @@ describe("a node in a cluster whose member c has not reported the format", () =>
     earlier.delete("c");
     expect((await during(cluster.node("a").propose("late"))).value).toBe(1);
   });
+});
+
+it("lets a new cluster wait for the versions of every founder, so that it begins with the newest format", async () => {
+  const cluster = new MemoryCluster({ isFounded: false });
+  const unheard = earlierMembers(cluster.network, "c");
+  for (const id of cluster.ids) await cluster.start(id);
+  await cluster.advance(5_000);
+  expect(cluster.eventsOf("a", "ClusterBootstrapped")).toEqual([]);
+  expect(cluster.eventsOf("a", "FoundingDelayed").at(-1)).toMatchObject({ silent: ["c"] });
+  unheard.clear();
+  await cluster.leader();
+  expect(cluster.node("a").metrics.value.versions.agreed.format).toBe(FORMAT);
+  await cluster.stop();
 });
 
 it("refuses the held proposals of an empty node that loses its leader before it has joined", async () => {
