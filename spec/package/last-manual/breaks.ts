@@ -7,6 +7,7 @@ export const BREAKS: Readonly<Record<string, string>> = {
   "event > ChangeoverDelayed": "`ChangeoverDelayed`",
   "event > AppendRejected > reason > compacted": '`"compacted"`',
   "metric > changeoverDelay": "`changeoverDelay`",
+  "program > docs/guides/following-changes.md:15": "`includeRefusals: true`",
   "warning > RXRAFT_CHANGEOVER_DELAYED": "`RXRAFT_CHANGEOVER_DELAYED`",
   "warning > RXRAFT_FORWARDED_HOST": "`RXRAFT_FORWARDED_HOST`",
   "warning > RXRAFT_SHARED_CLIENT": "`RXRAFT_SHARED_CLIENT`",
