@@ -8,7 +8,6 @@ import { warn } from "../../base/warning.js";
 import { isRestoredIndex } from "../../core/restored.js";
 import { NO_QUERY } from "../../node/engine/calls/reads.js";
 import { warnerOf } from "../../events/warnings.js";
-import { timersNotMigrated } from "../../store/reducer/timer-edits.js";
 import { isRoomier } from "../disk/admission.js";
 import type { Host } from "../../store/sessions/hosting.js";
 import type { MemberProgram } from "../base/program.js";
@@ -193,9 +192,9 @@ export class SqliteMigrator {
     const { host, program } = this.parts;
     if (count === 0 || program.timerMigrations?.[version] !== undefined) return;
     if (onlyAdds(program.migrations[version - 1] ?? "")) return;
-    const event = timersNotMigrated(version, count, `\`timerMigrations.${version}\``);
-    host.node.comparer.report(event);
-    warn("RXRAFT_TIMERS_NOT_MIGRATED", event.message);
+    const message = `migration ${version} leaves the actions of waiting timers and wills (${count}) as they are, and the new code will get them. To rewrite or drop them, give it \`timerMigrations.${version}\` before it runs, or else add a further migration. If they still fit, let that function return its argument`;
+    host.node.comparer.report({ type: "TimersNotMigrated", version, count, message });
+    warn("RXRAFT_TIMERS_NOT_MIGRATED", message);
   }
 
   private refuse(version: number, error: unknown): void {

@@ -2,7 +2,6 @@
 import type { Codec } from "../../base/ports.js";
 import { bytesOf, type Timer, type TimerEdit } from "../coordination/timer-table.js";
 import { type Capacity, UserCounts } from "../coordination/user-counts.js";
-import type { Report } from "../../node/engine/comparison/port.js";
 import { synchronous } from "./checked-state.js";
 
 /** Returns the new action of a timer, or null to drop the timer. */
@@ -41,14 +40,4 @@ export function timerEdits(
     edits.push([timer.name, payload]);
   }
   return edits;
-}
-
-/** The event for a migration that has no function for the timers. @param option where that function belongs. */
-export function timersNotMigrated(
-  version: number,
-  count: number,
-  option: string,
-): Report & { readonly type: "TimersNotMigrated" } {
-  const message = `migration ${version} leaves the actions of waiting timers and wills (${count}) as they are, and the new code will get them. To rewrite or drop them, give it ${option} before it runs, or else add a further migration. If they still fit, let that function return its argument`;
-  return { type: "TimersNotMigrated", version, count, message };
 }
