@@ -16,9 +16,13 @@ export function admitCall({ admission }: PipeService, trial: Trial, tried: Tried
 }
 
 /** @throws {OverloadedError} if the timer must wait. */
-export function admitTimer(pipes: PipeService, trial: Trial, timer: Timer, fire: () => Tried | null): Tried | null {
-  const { admission, journal } = pipes;
-  if (!journal.cursors.some(({ name }) => admission.holdsTimers(name))) return fire();
+export function admitTimer(
+  { admission }: PipeService,
+  trial: Trial,
+  timer: Timer,
+  fire: () => Tried | null,
+): Tried | null {
+  if (!admission.judgesTimers) return fire();
   const tried = admission.refusalOfTimer(0, timer) === null ? fire() : null;
   const bytes = tried === null ? 0 : transitionBytesOf(tried.entry);
   const refusal = admission.refusalOfTimer(bytes, timer);

@@ -271,6 +271,7 @@ export class TimerTable implements Timers {
     this.fires.next({ type: "ended", index, gone, count, failures, isFull: due.length === limit });
   }
 
+  /** The entry may be applied at a later time than `now`, so the list goes on with the timers that are due next. */
   first(limit: number, now: number): Timer[] {
     const rows = new Set([...this.dueRows(now, limit), ...this.dueRows(Number.MAX_VALUE, limit)]);
     return [...rows].slice(0, limit).map(({ timer }) => timer);

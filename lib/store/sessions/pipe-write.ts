@@ -1,21 +1,34 @@
 import type { Applied, CallOptions } from "../../base/call.js";
 import { CALLER_LIMIT_MS } from "../../base/caller-limit.js";
+import { encodeCommand } from "../../base/codec/index.js";
 import { fieldsOf } from "../../base/fields.js";
 import { limitsOf } from "../../base/limits.js";
 import type { CommandPath, Propose } from "../../base/node-hook.js";
 import type { PipeService } from "../coordination/pipes/pipe-service.js";
-import { estimateBytes } from "../pending-bytes.js";
+import { PendingBytes } from "../pending-bytes.js";
 
-/** Judges the actions that a program proposes to the node of a reducer. Those of a session have been judged already. */
-export function pipeWrite({ admission, coordination: { clock } }: PipeService, path: CommandPath): Propose {
-  const admit = async (command: unknown, options: CallOptions): Promise<Applied<unknown>> => {
+/** Judges the actions that a program proposes to the node of a reducer. */
+export function pipeWrite({ admission, internals }: PipeService, path: CommandPath): Propose {
+  const { clock, encoded } = internals;
+  const pendingBytes = new PendingBytes();
+  async function admit(command: unknown, options: CallOptions): Promise<Applied<unknown>> {
     const limits = limitsOf("propose", options, path.checkCall(options), clock);
-    const send = (): Promise<Applied<unknown>> =>
-      path.propose(command, { ...options, timeoutMs: Math.max(1, Math.round(limits.deadline - clock.now())) });
-    return admission.send(estimateBytes(fieldsOf(command)["command"]), {}, limits, send);
-  };
+    // The caller may change the command while it waits.
+    const payload = encodeCommand(path.commandCodec, command, encoded.maxCommandBytes);
+    const send = (): Promise<Applied<unknown>> => {
+      const timeoutMs = Math.max(1, Math.round(limits.deadline - clock.now()));
+      return path.propose(path.commandCodec.decode(payload), { ...options, timeoutMs });
+    };
+    const release = pendingBytes.reserve(payload.length);
+    return admission.send(payload.length, {}, limits, send).finally(release);
+  }
   return (command, options) =>
-    admission.isNeeded && "command" in fieldsOf(command) && !(CALLER_LIMIT_MS in fieldsOf(options))
+    admission.isNeeded && "command" in fieldsOf(command) && !isOfSession(options)
       ? admit(command, options)
       : path.propose(command, options);
+}
+
+/** A session has judged its action already. Only its attempts name the caller's time limit. */
+function isOfSession(options: CallOptions): boolean {
+  return CALLER_LIMIT_MS in fieldsOf(options);
 }

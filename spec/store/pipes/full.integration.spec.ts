@@ -174,6 +174,28 @@ describeKinds("a full pipe", (kind) => {
     expect(world.receiver.distinct).toEqual(["(start)", ...texts]);
   });
 
+  it("keeps that order if the pipe stops while calls wait", async () => {
+    await using world = await openOutage(kind);
+    const member = world.cluster.member("a");
+    const calls = numbers(200).map((text) => add(member, text));
+    void world.pipes[0]?.stop();
+    await Promise.all([...calls, add(member, "last")]);
+    await world.repair();
+    expect(world.receiver.distinct).toEqual(["(start)", ...numbers(200), "last"]);
+  });
+
+  it("takes a proposal to the node as it is at the call, although it waits", async () => {
+    await using world = await openOutage(kind);
+    const command: ["add", string] = ["add", ""];
+    const calls = numbers(200).map((text) => {
+      command[1] = text;
+      return world.cluster.member("a").node.propose({ type: "plain", command });
+    });
+    await Promise.all(calls);
+    await world.repair();
+    expect(world.receiver.distinct).toEqual(["(start)", ...numbers(200)]);
+  });
+
   it("lets locks, reads and changes of the members go on", async () => {
     await using world = await openOutage(kind);
     const { cluster } = world;
@@ -345,6 +367,27 @@ describeKinds("the consumer of a full pipe", (kind) => {
       if ((calls += 1) === 1) await add(member, ...numbers(60).map(() => `sent ${TEXT}`));
     });
     expect(seen).toContain("overflow");
+  });
+
+  it("waits rather than overflow a pipe that is further behind", async () => {
+    await using world = await openOutage(kind, {}, { ids: ["a"] });
+    const member = world.cluster.member("a");
+    let [isDown, sent] = [true, 0];
+    async function consume([value]: readonly Value[]) {
+      if (isDown) throw new Error("the receiver is down");
+      if (value?.action === undefined || value.action[1].startsWith("sent")) return;
+      await add(member, `sent ${TEXT}`);
+      sent += 1;
+    }
+    await pipeTransitions(member, "mail", consume, { ...SMALL, onError: () => undefined }).started;
+    const written = await fillThrough(world.cluster);
+    isDown = false;
+    await world.cluster.advance(10_000);
+    expect(sent).toBeGreaterThan(0);
+    expect(sent).toBeLessThan(written.length);
+    await world.repair();
+    expect(world.receiver.distinct.filter((text) => !text.startsWith("sent"))).toEqual(["(start)", ...written]);
+    expect(sent).toBe(written.length);
   });
 
   it("is the only one: the consumer of another pipe waits like any caller", async () => {

@@ -42,8 +42,9 @@ export class PipeAdmission {
     this.line = new WaitingLine(clock, () => diagnoseMetrics(node.metrics.value));
   }
 
+  /** Also true after the last pipe has stopped, until the calls that wait have been sent. */
   get isNeeded(): boolean {
-    return this.refusing.size > 0;
+    return this.refusing.size > 0 || this.isWaking || this.line.length > 0;
   }
 
   /** The bytes of transitions that this member may have under way. */
@@ -51,7 +52,11 @@ export class PipeAdmission {
     return (WINDOW_SHARE * this.maxBytes) / this.members;
   }
 
-  /** Call it when the store has opened, and when it stops a pipe. See `holdsTimers`. */
+  get judgesTimers(): boolean {
+    return this.pipes.journal.cursors.some(({ name }) => this.holdsTimers(name));
+  }
+
+  /** Call it when the store has opened, and when it stops a pipe. For a while, no pipe then counts as retired. */
   noteIdle(): void {
     this.idleSince = this.pipes.coordination.clock.now();
   }
@@ -72,21 +77,19 @@ export class PipeAdmission {
     // Only its trial knows the size of a transaction.
     const bytes = rowBytesOf(this.pipes.machine.isDatabase === true ? 0 : actionBytes, meta.user);
     const refusal = this.refusalOfCall(bytes, meta);
-    const sent = refusal === null ? this.whileUnderWay(bytes + REFUSAL_BYTES, send) : null;
+    if (refusal === null) return this.whileUnderWay(bytes + REFUSAL_BYTES, send);
     this.wakeNext();
-    if (sent !== null) return sent;
     if (await this.isRepeat(meta, limits)) return send();
-    throw refusal as OverloadedError;
+    throw refusal;
   }
 
-  /** A consumer may need its calls in order to go on. So they pass while its own pipe is full, whatever the others are. */
+  /** A refusal also raises the problem `pipeFull`. */
   refusalOfCall(bytes: number, { lock }: CallMeta): OverloadedError | null {
     const full = [...this.refusing.keys()].find((name) => !this.hasRoom(name, bytes));
     if (full === undefined) return null;
     if (this.members * bytes > FULL_SHARE * this.maxBytes)
       return this.errorOf(full, `a transition of ${bytes} bytes never fits; raise maxBacklogBytes`);
-    const isOwn = (name: string): boolean => name === this.consumer?.getStore() || lockOfPipe(name) === lock?.name;
-    if (this.pipes.journal.cursors.some(({ name }) => isOwn(name) && !this.hasRoom(name, bytes))) return null;
+    if (this.mayUseLastRoom(bytes, lock)) return null;
     this.pipes.internals.problems.raise("pipeFull", { pipe: full });
     return this.errorOf(full, "repair its receiver, or raise maxBacklogBytes");
   }
@@ -100,7 +103,7 @@ export class PipeAdmission {
 
   /** Lowers the `limit` of an entry that fires the timers of a reducer, to 0 if the first one must wait. */
   limitOfFiring(timers: Timers, limit: number, now: number): number {
-    if (!this.pipes.journal.cursors.some(({ name }) => this.holdsTimers(name))) return limit;
+    if (!this.judgesTimers) return limit;
     const { windowBytes } = this;
     let bytesBefore = 0;
     for (const [count, timer] of (timers.first?.(limit, now) ?? []).entries()) {
@@ -115,16 +118,29 @@ export class PipeAdmission {
    * Any member may fire all timers at once, also one that is starting or stopping. So a member that doesn't run a pipe
    * leaves the timers to those that do, unless the pipe is retired.
    */
-  holdsTimers(name: string): boolean {
+  private holdsTimers(name: string): boolean {
     const { names, coordination } = this.pipes;
     if (names.has(name)) return this.refusing.has(name);
     const isHeld = coordination.tables.locks.holderOf(lockOfPipe(name)) !== undefined;
     return isHeld || coordination.clock.now() < this.idleSince + TTL_MS.default;
   }
 
+  /**
+   * A consumer may need its calls in order to go on, so they pass while its own pipe is full. But they must not overflow
+   * a pipe that is further behind. The consumer of the last pipe never waits, so there is no deadlock.
+   */
+  private mayUseLastRoom(bytes: number, lock: LockProof | undefined): boolean {
+    const isOwn = (name: string): boolean => name === this.consumer?.getStore() || lockOfPipe(name) === lock?.name;
+    const own = this.pipes.journal.cursors.find(({ name }) => isOwn(name));
+    if (own === undefined || this.hasRoom(own.name, bytes)) return false;
+    const isAtRisk = (name: string): boolean =>
+      this.backlogOf(name) > this.backlogOf(own.name) && !this.hasRoom(name, bytes, 1 - 2 * WINDOW_SHARE);
+    return ![...this.refusing.keys()].some(isAtRisk);
+  }
+
   /** Every member may be sending as large a transition at this moment. */
-  private hasRoom(name: string, bytes: number): boolean {
-    return this.backlogOf(name) + this.members * bytes <= FULL_SHARE * this.maxBytes;
+  private hasRoom(name: string, bytes: number, share = FULL_SHARE): boolean {
+    return this.backlogOf(name) + this.members * bytes <= share * this.maxBytes;
   }
 
   private backlogOf(name: string): number {
@@ -145,7 +161,9 @@ export class PipeAdmission {
     this.bytesUnderWay += bytes;
     let isInDoubt = false;
     try {
-      return await send();
+      const sent = send();
+      this.wakeNext();
+      return await sent;
     } catch (error) {
       isInDoubt = error instanceof ProposalIndeterminateError;
       throw error;
