@@ -39,6 +39,7 @@ describeWithSqlite("a migration that rebuilds a table", () => {
       UNIQUE,
       "ALTER TABLE notes RENAME TO old; CREATE TABLE notes (id, text); CREATE UNIQUE INDEX IF NOT EXISTS once ON notes (text); DROP TABLE old",
     ],
+    ["the index once of notes", UNIQUE, rebuild() + UNIQUE.replace("UNIQUE ", "")],
   ])("is refused if it loses %s", async (lost, first, second) => {
     await using test = await released(first, [second, ""]);
     await expectRefusal(test.member("a").migrate(2), new RegExp(`changed nothing: the schema lacks ${lost},`));
@@ -77,6 +78,11 @@ describeWithSqlite("a migration that rebuilds a table", () => {
     ["has a new name", TRIGGER, [rebuild() + TRIGGER.replace("audited", "logged")]],
     ["a wider index replaces", INDEX, [`${rebuild()} CREATE INDEX wider ON notes (text, id)`]],
     ["is unique, and it drops afterwards", UNIQUE, [`${rebuild()} DROP INDEX IF EXISTS once`]],
+    [
+      "is no longer unique, and it drops first",
+      UNIQUE,
+      [`DROP INDEX once; ${rebuild()} ${UNIQUE.replace("UNIQUE ", "")}`],
+    ],
     ["is unique, and has a new name", UNIQUE, [rebuild() + UNIQUE.replace("once", "notes_text_key")]],
     ["a stricter index replaces", "CREATE UNIQUE INDEX pairs ON notes (id, text)", [rebuild() + UNIQUE]],
     ["a new view gets again", VIEW + WRITABLE, [`DROP VIEW texts; ${VIEW} ${WRITABLE}`]],

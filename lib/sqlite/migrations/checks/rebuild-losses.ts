@@ -56,11 +56,14 @@ export class RebuildLosses {
   }
 }
 
-/** True for an index or a trigger that is gone, although it would still work, and nothing has taken its place. */
+/** True for an index or a trigger that is gone or no longer unique, although it would still work, and nothing has taken its place. */
 function isLost(definition: Definition, before: Schema, after: Schema): boolean {
   const table = definition.table.toUpperCase();
   const [old, rebuilt] = [before.tables.get(table), after.tables.get(table)];
-  if (old === undefined || rebuilt === undefined || has(after, definition)) return false;
+  if (old === undefined || rebuilt === undefined) return false;
+  const isUniqueIn = ({ indexes }: Table): boolean =>
+    indexes.some((each) => each.name === definition.name && each.isUnique);
+  if (has(after, definition) && (!isUniqueIn(old) || isUniqueIn(rebuilt))) return false;
   const removed = [
     ...old.columns.filter((column) => !rebuilt.columns.includes(column)),
     ...before.definitions
