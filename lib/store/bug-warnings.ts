@@ -26,7 +26,7 @@ const TO_REFUSE = " To refuse on purpose, throw an Error or a class of your own.
 const ADVICE = {
   action: TO_REFUSE,
   timer: " The cluster keeps such timers once you have run `rxraft upgrade`.",
-  parked: ` It runs once the code is right.${TO_REFUSE}`,
+  parked: ` It runs once you have corrected the code; a reducer needs a migration for that.${TO_REFUSE}`,
   result: "",
 };
 

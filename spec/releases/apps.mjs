@@ -160,7 +160,7 @@ export function openBoard(node, { version = 1, title = "as founded", movesTimers
           version,
           reducer: reducerWith((posts, key, row) => posts.with(key, row)),
           initial: up(first.initial),
-          migrations: { 1: { before, up, result, ...(movesTimers && { timers }) } },
+          migrations: { 1: { before, up, result, timers: movesTimers ? timers : (action) => action } },
         },
   );
 }

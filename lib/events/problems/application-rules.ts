@@ -42,7 +42,7 @@ export const APPLICATION_PROBLEMS = {
     title: "A timer can't fire",
     message: "<node> can't run the action of a timer or will, so it waits for code that can.",
     nextStep:
-      "Find it in the warning RXRAFT_LIKELY_BUG or RXRAFT_TIMER_WAITS. Deploy the right code, or cancel the timer.",
+      "Find it in the warning RXRAFT_LIKELY_BUG or RXRAFT_TIMER_WAITS. Correct the code, a reducer with a migration, or cancel the timer.",
     about:
       "Its action has [a bug](../guides/timers-and-presence.md#a-timer-that-throws). Or a database's member lacks the transaction of [a pending timer](../guides/sqlite.md#timers-in-a-migration), or that has thrown while the program and the schema had different migrations.",
     afterMs: 60_000,

@@ -17,6 +17,7 @@ export function refuseNewFields<S, A>(evolution: Evolution<S, A>, state: S): voi
   if (!evolution.hasOtherInitial || pending !== null || version > (program.version ?? 0)) return;
   const missing = missingPaths(program.initial, state);
   if (missing.length > MAX_MISSING) return;
+  // All missing fields may be new, or only one, or all but one.
   const guesses = [missing, ...missing.flatMap((path) => [[path], missing.filter((other) => other !== path)])];
   const added = guesses.find((paths) => digestOf(program.initial, paths).text === origin?.initial);
   if (added === undefined) return;
