@@ -50,7 +50,7 @@ export function describeRefusedReplay(
   const edit =
     version === null
       ? "Then ship the edit under a higher `version`, and let it change only the commands of that version"
-      : `Then ship the edit as a migration: \`version: ${version + 1}, versionOf: () => ${version}, migrations: { ${version + 1}: { before: oldReducer, up: (state) => state } }\``;
+      : `Then ship the edit as a migration: \`version: ${version + 1}, versionOf: () => ${version}, migrations: { ${version + 1}: { before: oldReducer, up: (state) => state, timers: (action) => action } }\``;
   return (
     `${node} does not serve, because its log has led to another state at entry ${index} than before the restart. This start has changed no data${others}. ${CAUSES}. ` +
     `To lose nothing, put the old code back on every member that has the edit, also on those that have started with it. ${edit}. ${OTHER_WAYS_OUT}. ${START_AFRESH}`

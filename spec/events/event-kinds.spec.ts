@@ -10,7 +10,7 @@ type OnTcp = "ExposureChanged" | "CertificateExpiryChanged";
 /** Needs a wrong clock, so spec/store/time/context.spec.ts checks it. */
 type OfClocks = "ClockDiffers";
 /** These need SQLite, so the tests in spec/sqlite check them. */
-type OfSqlite = "ChangedOver" | "TransactionDiverged" | "SqliteVersionsChanged";
+type OfSqlite = "ChangedOver" | "TransactionDiverged" | "SqliteVersionsChanged" | "TimersNotMigrated";
 
 /** The scenario in which a real node publishes each kind of event. The compiler asks for an entry for each new kind. */
 const REACHED_BY: Readonly<
@@ -111,7 +111,6 @@ const REACHED_BY: Readonly<
   BackupInDoubt: "a reducer gets the context too late, a backup is taken, and `comparable` throws",
   ActionLacksTime: "a reducer gets the context too late, a backup is taken, and `comparable` throws",
   InitialIgnored: "`initial` changes, first without a migration, then with a wrong one, then with the right one",
-  TimersNotMigrated: "a timer waits during a migration",
   MigrationFailed: "`initial` changes, first without a migration, then with a wrong one, then with the right one",
   StateMigrated: "`initial` changes, first without a migration, then with a wrong one, then with the right one",
 };

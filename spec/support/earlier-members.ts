@@ -17,9 +17,9 @@ export function earlierMembers(network: MemoryNetwork, ...ids: string[]): Set<st
 }
 
 /** The disks of a stopped cluster that has agreed on `format`, and has logged these commands. */
-export function earlierDisks(ids: readonly string[], format: number, commands: readonly Uint8Array[]) {
+export function earlierDisks(ids: readonly string[], format: number, commands: readonly Uint8Array[], port = "") {
   const configuration = encodeConfiguration({
-    ...configurationOf(Object.fromEntries(ids.map((id) => [id, id]))),
+    ...configurationOf(Object.fromEntries(ids.map((id) => [id, id + port]))),
     identity: { history: 1, incarnations: Object.fromEntries(ids.map((id, place) => [id, place + 1])) },
     versions: { machine: 0, format },
   });

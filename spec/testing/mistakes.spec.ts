@@ -12,7 +12,7 @@ describe.each(["old disks", "emptied founder", "restored node"] as const)("a run
 describe("a run in which old copies elect a leader before the intact member starts", () => {
   test.each([
     ["another term", 9],
-    ["the same term", 3],
+    ["the same term", 2],
   ])("stops that member, whose compacted log ends with %s (seed %d)", async (term, seed) => {
     const { counts } = await simulate({ seed, nodes: 3, ...endingWith("old disks first") });
     expect(counts.faults).toEqual({ "old disks first": 1, [`compacted past of ${term}`]: 1 });

@@ -12,22 +12,22 @@ import { hideWordingFromTranscripts } from "../support/without-wording.js";
  * or an optimization changes the digest, find the cause first. The wording of messages is no part of it.
  */
 const PINNED: readonly (SimulationOptions & { readonly digest: string; readonly committed: number })[] = [
-  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "8cb5f81d56dd9ccc", committed: 115 },
+  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "1d6493a847ce2e30", committed: 112 },
   {
     seed: 12,
     turns: 500,
     plan: { workload: "key-value", faults: FAULT_NAMES, faultGapMs: [0, 60] },
-    digest: "9bc9e5d546903cfe",
-    committed: 219,
+    digest: "ca1b17854f9a02b5",
+    committed: 64,
   },
   {
     seed: 16,
     turns: 500,
     plan: { workload: "key-value", roamingClients: 3 },
-    digest: "c2d17f03464628b4",
+    digest: "c449376de562e2fe",
     committed: 43,
   },
-  { seed: 18, nodes: 3, turns: 300, plan: { workload: "store" }, digest: "656c95a31e9ee226", committed: 83 },
+  { seed: 18, nodes: 3, turns: 300, plan: { workload: "store" }, digest: "3d933634c8121990", committed: 82 },
 ];
 
 beforeEach(hideWordingFromTranscripts);

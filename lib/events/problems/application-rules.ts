@@ -31,9 +31,8 @@ export const APPLICATION_PROBLEMS = {
     title: "A timer was dropped",
     message: "The action of a timer or will was refused, and does not run again.",
     nextStep:
-      "Find it in the warning RXRAFT_TIMER_DROPPED, remove the cause, and dispatch the action yourself, only once. This problem stays for an hour or until a restart, whether or not you have.",
-    about:
-      "A recurring timer ends for good, because its action has not set the next one. See [A timer has no effect](../operations/troubleshooting.md#an-action-fails-or-a-timer-has-no-effect).",
+      "Find it in the warning RXRAFT_TIMER_DROPPED, remove the cause, and dispatch the action yourself, only once.",
+    about: "See [A timer has no effect](../operations/troubleshooting.md#an-action-fails-or-a-timer-has-no-effect).",
     lastsMs: 3_600_000,
   },
   timerWaits: {
@@ -44,7 +43,7 @@ export const APPLICATION_PROBLEMS = {
     nextStep:
       "Find it in the warning RXRAFT_LIKELY_BUG or RXRAFT_TIMER_WAITS. Correct the code, a reducer with a migration, or cancel the timer.",
     about:
-      "Its action has [a bug](../guides/timers-and-presence.md#a-timer-that-throws). Or a database's member lacks the transaction of [a pending timer](../guides/sqlite.md#timers-in-a-migration), or that has thrown while the program and the schema had different migrations.",
+      "Its action has [a bug](../guides/timers-and-presence.md#a-timer-that-throws). Or a database's member [lacks its transaction](../guides/sqlite.md#timers-in-a-migration), or has a program that doesn't fit the schema.",
     afterMs: 60_000,
   },
   jobFailing: {

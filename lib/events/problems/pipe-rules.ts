@@ -61,8 +61,7 @@ export const PIPE_PROBLEMS = {
     message: 'The backlog of the pipe "<pipe>" has reached half of its bound.',
     nextStep:
       "Repair the receiver, or raise maxBatch or maxBacklogBytes. If the pipe is retired, run `rxraft reset-pipe <name>`.",
-    about:
-      "It begins when [the backlog](../guides/following-changes.md#the-backlog) takes half of `maxBacklogBytes`, and ends below a quarter.",
+    about: "It ends when [the backlog](../guides/following-changes.md#the-backlog) is below a quarter.",
     find: (metrics) =>
       pipesWhere(metrics, (pipe) =>
         isBehind(

@@ -21,7 +21,7 @@ export function refuseNewFields<S, A>(evolution: Evolution<S, A>, state: S): voi
   const guesses = [missing, ...missing.flatMap((path) => [[path], missing.filter((other) => other !== path)])];
   const added = guesses.find((paths) => digestOf(program.initial, paths).text === origin?.initial);
   if (added === undefined) return;
-  const migration = `version: ${Math.max(version + 1, program.version ?? 0)}, versionOf: () => ${version}, migrations: { ${version + 1}: { before: oldReducer, up: (state) => (${copyWith(added)}) } }`;
+  const migration = `version: ${Math.max(version + 1, program.version ?? 0)}, versionOf: () => ${version}, migrations: { ${version + 1}: { before: oldReducer, up: (state) => (${copyWith(added)}), timers: (action) => action } }`;
   const error = new ConfigError([{ option: "initial", value: undefined, allowed: "new fields only with a migration" }]);
   const message = `\`initial\` has gained ${added.map(pathText).join(", ")}, which the stored state lacks. Take that out again, or add a migration: \`${migration}\`. ${START_AFRESH}`;
   throw Object.assign(error, { message });

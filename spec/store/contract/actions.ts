@@ -46,7 +46,9 @@ export function actions(test: Clause): void {
     }
     for (const action of [new Price(), new Discount(), new Id(), { items: [new Set([new Price()])] }])
       await expect(store.dispatch(action as never)).rejects.toThrow(rx.EncodingError);
-    await expect(store.dispatch({ ids: [new Id()] } as never)).rejects.toThrow("value.ids.0 is an instance of Id");
+    await expect(store.dispatch({ ids: [new Id()] } as never)).rejects.toThrow(
+      /^value(\.1)?\.ids\.0 is an instance of Id/,
+    );
     expect(await store.read()).toEqual([]);
   });
 

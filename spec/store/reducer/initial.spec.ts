@@ -133,7 +133,7 @@ describe("a new field of `initial`", () => {
     const cluster = await afterDeleting(deleted);
     const start = cluster.start("a", programWith(fields));
     await expect(start).rejects.toThrow(ConfigError);
-    await expect(start).rejects.toThrow(`1: { before: oldReducer, up: (state) => ({ ...state, ${added} }) }`);
+    await expect(start).rejects.toThrow(`1: { before: oldReducer, up: (state) => ({ ...state, ${added} }), timers:`);
   });
 
   it.each([
@@ -163,7 +163,9 @@ describe("a new field of `initial`", () => {
     await cluster.dispatch("tips");
     await cluster.rollOut(migrating, ["b"]);
     const next = cluster.start("a", { ...migrating, ...programWith({ tips: 0, fees: 0 }) });
-    await expect(next).rejects.toThrow("2: { before: oldReducer, up: (state) => ({ ...state, fees: initial.fees }) }");
+    await expect(next).rejects.toThrow(
+      "2: { before: oldReducer, up: (state) => ({ ...state, fees: initial.fees }), timers:",
+    );
   });
 });
 

@@ -17,7 +17,7 @@ describe("a node in a cluster whose member c has not reported the format", () =>
 
   beforeEach(async () => {
     cluster = new MemoryCluster();
-    for (const [id, disk] of earlierDisks(cluster.ids, 0, [])) cluster.disks.set(id, disk);
+    for (const [id, disk] of earlierDisks(cluster.ids, 0, [], ":1")) cluster.disks.set(id, disk);
     earlier = earlierMembers(cluster.network, "c");
     await Promise.all(cluster.ids.map((id) => cluster.start(id)));
     await lead("a");
