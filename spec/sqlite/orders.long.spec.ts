@@ -64,25 +64,26 @@ describeWithSqlite("the orders service", () => {
     await shutDown(member);
   });
 
-  it("says how many orders the webhook may have missed in a long outage, and sends the later ones", async () => {
+  it("refuses orders in a long outage of the webhook, and afterwards sends all that it has acknowledged", async () => {
     const { begin, edit } = releaseEditor();
     begin("small-backlog");
-    edit("jobs.js", /maxBatch: \d+/, "$&, maxBacklogBytes: 4096, maxRetryDelayMs: 1000");
+    edit("jobs.js", /maxBatch: \d+/, "$&, maxBacklogBytes: 16_384, maxRetryDelayMs: 1000");
     await using webhook = await Webhook.open(() => true);
     const member = await start("small-backlog", { NODE_ID: "small", WEBHOOK_URL: webhook.url });
     const origin = await copy.translate(URLS.a);
     await whenReady(origin);
     const keys: string[] = [];
-    while (keys.length < 20) {
-      const { order } = await post(`${origin}/orders`, { item: "teapot".repeat(30) });
-      keys.push(keyOf((await post(`${origin}/orders/${order.id}/pay`, {})).order));
-    }
+    let answer;
+    do {
+      answer = await post(`${origin}/orders`, { item: "teapot".repeat(30) });
+      if (answer.status < 300) answer = await post(`${origin}/orders/${answer.order.id}/pay`, {});
+      if (answer.status < 300) keys.push(keyOf(answer.order));
+    } while (answer.status < 300 && keys.length < 100);
+    expect(answer.status).toBe(503);
+    expect(keys.length).toBeGreaterThan(5);
     webhook.fails = () => false;
-    await webhook.whenArrived(keys.slice(-1));
-    const counts = (await member.kill()).stderr.matchAll(/the webhook has missed up to (\d+) orders/g);
-    const lost = keys.length - webhook.arrivals.size;
-    expect(lost).toBeGreaterThan(0);
-    expect([...counts].reduce((sum, [, count]) => sum + Number(count), 0)).toBeGreaterThanOrEqual(lost);
+    await webhook.whenArrived(keys);
+    expect((await member.kill()).stderr).not.toMatch(/the webhook has missed/);
   });
 
   it("cancels an unpaid order, and calls the webhook again after an error", async () => {
