@@ -85,7 +85,7 @@ export async function competeUnderQueues(oldRoot, seed) {
     await clock.advance(pick([1_000, 8_000]));
     for (const id of IDS) costsMs[id] = pick([0, 5, 20, 20]);
     const writer = pick(stores);
-    for (let left = pick([100, 400]); left > 0; left -= 1) writer.dispatch(0, { timeoutMs: 60_000 }).catch(expected);
+    for (let left = pick([250, 400]); left > 0; left -= 1) writer.dispatch(0, { timeoutMs: 60_000 }).catch(expected);
     for (let second = 0; second < 6; second += 1) {
       const holder = locks.findIndex((lock) => lock?.held);
       if (holder >= 0 && pick([true, false, false, false])) network.isolate(IDS[holder]);
