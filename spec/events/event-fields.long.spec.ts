@@ -23,6 +23,9 @@ function isReal(value: unknown): boolean {
 /** These need the compiled driver, so the tests in spec/sqlite check each of their fields. */
 const OF_SQLITE = [
   "StatesDiffer.sqliteConflict",
+  "TimersNotMigrated.version",
+  "TimersNotMigrated.count",
+  "TimersNotMigrated.message",
   "ChangedOver.index",
   "TransactionDiverged.index",
   "TransactionDiverged.message",

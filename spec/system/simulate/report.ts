@@ -154,7 +154,7 @@ export function coverageOf(counts: SimulationCounts): Coverage {
     // A simulated full disk fails its writes. spec/node/full-disk.spec.ts covers a storage that waits for space.
     // Simulated disks rot only while their node is down, and have no size. spec/node/engine/snapshots/repairs.spec.ts and
     // spec/node/disk-use.integration.spec.ts cover the rest.
-    // `InitialIgnored` would be a false alarm, which fails the run. spec/store/reducer covers it, and `TimersNotMigrated`.
+    // `InitialIgnored` would be a false alarm, which fails the run. spec/store/reducer covers it. `TimersNotMigrated` needs SQLite.
     // Simulated states can be compared, have their times, and get no backup while in doubt. See spec/node/comparison.
     // Simulated clients have the rights that they need, and no schedule rests for a minute. spec/events covers both.
     // Only `plan.endsWithMistake` restores a node, or is sure to delay an election. spec/testing/mistakes.spec.ts sets it.
