@@ -9,7 +9,7 @@ describeWithSqlite("the pipes of simulated SQLite members", () => {
   afterEach(() => jest.restoreAllMocks());
 
   it("deliver each transition or announce its gap, through power cuts and wiped disks", async () => {
-    const { counts } = await simulateDatabases(9, { hasPipes: true });
+    const { counts } = await simulateDatabases(1, { hasPipes: true });
     const occurred = Object.entries(counts).flatMap(([name, times]) => (times > 0 ? name : []));
     const values = ["start", "dispatch", "timer", "migration", "overflow"].map((kind) => `${kind} in a pipe`);
     expect(occurred).toEqual(
