@@ -121,13 +121,10 @@ export abstract class ClientCall<T> extends PendingCall<T> {
   }
 }
 
-/** The names in `CallOptions`. */
-export const CALL_OPTIONS: readonly string[] = Object.keys({
-  timeoutMs: true,
-  signal: true,
-  traceparent: true,
-  commitTimeoutMs: true,
-} satisfies Record<keyof CallOptions, true>);
+/** The public names in `CallOptions`. */
+export const CALL_OPTIONS: readonly string[] = ["timeoutMs", "signal"];
+/** The other names in `AttemptOptions`. Only rxraft passes them, so no error lists them. */
+const ATTEMPT_OPTIONS = ["traceparent", "commitTimeoutMs", "callerLimitMs", "isUpkeep", "endsAtCommit", "isMigration"];
 
 /**
  * Checks the options of a call. Returns the call's own `timeoutMs`, or `defaultMs` if that option is missing.
@@ -136,7 +133,8 @@ export const CALL_OPTIONS: readonly string[] = Object.keys({
 export function timeoutOf(options: CallOptions, defaultMs: number, knownNames = CALL_OPTIONS): number {
   // This runs for every proposal, so it must not allocate when the options are valid.
   if (typeof options !== "object" || (options as unknown) === null) refuseUnknownOptions(options, knownNames);
-  for (const name in options) if (!knownNames.includes(name)) refuseUnknownOptions(options, knownNames);
+  for (const name in options)
+    if (!knownNames.includes(name) && !ATTEMPT_OPTIONS.includes(name)) refuseUnknownOptions(options, knownNames);
   const { timeoutMs, signal } = options;
   checkSignal(signal);
   if (timeoutMs === undefined) return defaultMs;

@@ -107,17 +107,18 @@ export function refuseWithout(property: string, option: string, value: unknown, 
 export type NodeOrStore<N> = N | { readonly node: N };
 
 /**
- * Returns the node of a store, or the node itself. A store is unwrapped even if it has `member` too, such as `events`.
- * @throws {ConfigError} if the node lacks `member`, for example because the user passed a promise.
+ * Returns the node of a store, or the node itself. A store is unwrapped even if it has the `members` too, such as `events`.
+ * @throws {ConfigError} if the node lacks one of the `members`, for example because the user passed a promise.
  */
-export function nodeOf<N>(source: NodeOrStore<N>, member: keyof N & string): N {
+export function nodeOf<N>(source: NodeOrStore<N>, ...members: (keyof N & string)[]): N {
+  const hasMembers = (value: unknown): boolean => members.every((member) => member in Object(value));
   const isRemote = isRemoteStore(source);
-  const isNode = member in Object(source) && !isStore(source) && !isRemote;
+  const isNode = hasMembers(source) && !isStore(source) && !isRemote;
   const node = isNode ? source : (source as { readonly node?: N } | null | undefined)?.node;
-  if (member in Object(node)) return node as N;
+  if (hasMembers(node)) return node as N;
   const allowed = isRemote
     ? "a node, or the store of a member; a remote store has no node"
-    : "a node or a store; await the call that opens it";
+    : "a node or a store; await the call that opens it, and use rxraft/testing in place of a hand-made double";
   throw new ConfigError([{ option: "node", value: source, allowed }]);
 }
 

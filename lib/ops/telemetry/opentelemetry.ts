@@ -120,7 +120,7 @@ export interface TraceProposalsOptions {
 }
 
 /** The parts of a node that tracing needs. You can pass any `RaftNode`. */
-export type TracedNode<C, R> = Pick<RaftNode<C, R>, "id" | "events" | "metrics" | "propose">;
+export type TracedNode<C, R> = Pick<RaftNode<C, R>, "id" | "events" | "metrics" | "propose" | "internals">;
 
 /**
  * Creates a span for each proposal, including those made by sessions and `store.dispatch`. Call it on every node.
@@ -138,10 +138,10 @@ export type TracedNode<C, R> = Pick<RaftNode<C, R>, "id" | "events" | "metrics" 
  * @throws {ConfigError} if an option is unknown, or if the node is traced already.
  */
 export function traceProposals<C, R>(
-  source: NodeOrStore<ReadNode & Pick<TracedNode<C, R>, "propose">>,
+  source: NodeOrStore<ReadNode & Pick<TracedNode<C, R>, "propose" | "internals">>,
   options: TraceProposalsOptions = {},
 ): Subscription {
-  const node = nodeOf(source, "propose");
+  const node = nodeOf(source, "propose", "internals");
   refuseUnknownOptions(options, ["tracerProvider", "attributes"]);
   if (IS_TRACED in node.propose)
     throw new ConfigError([{ option: "node", value: node.id, allowed: "a node that is not traced yet" }]);

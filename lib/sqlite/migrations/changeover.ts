@@ -1,5 +1,4 @@
 /** When and how a cluster changes from the rules of `openSqlite` to those of `openDatabase`. */
-import { IS_MIGRATION } from "../../base/caller-limit.js";
 import { BASIS_FORMAT, EVOLUTION_FORMAT } from "../../base/formats.js";
 import { membersOf } from "../../core/configuration.js";
 import { isRestoredIndex } from "../../core/restored.js";
@@ -12,7 +11,7 @@ import type { Changeover } from "../entries/effects.js";
 /** The head of a database that has just changed over, or was imported. */
 export const FIRST_HEAD = "@0";
 
-const CALL = { timeoutMs: 3_000, traceparent: null, [IS_MIGRATION]: true };
+const CALL = { timeoutMs: 3_000, traceparent: null, isMigration: true };
 
 /** Says why this member's program can't change over; null if it can, or need not. The rows can still be read. */
 export function obstacleToChangeover(machine: SqliteMachine): string | null {

@@ -1,5 +1,5 @@
 import type { Applied } from "../../base/call.js";
-import { IS_MIGRATION, IS_UPKEEP, TrialTimeoutError } from "../../base/caller-limit.js";
+import { TrialTimeoutError } from "../../base/caller-limit.js";
 import { releaseFrames } from "../../base/error-frames.js";
 import { CommandTooLargeError, EncodingError, OverloadedError, ProposalIndeterminateError } from "../../base/errors.js";
 import { fieldsOf } from "../../base/fields.js";
@@ -179,8 +179,8 @@ export class Round {
       timeoutMs,
       commitTimeoutMs: ENTRY_MS.max,
       traceparent,
-      [IS_UPKEEP]: pending.item.isUpkeep,
-      [IS_MIGRATION]: entry.kind === "migration",
+      isUpkeep: pending.item.isUpkeep,
+      isMigration: entry.kind === "migration",
       ...(limits.signal && { signal: limits.signal }),
     };
     // A build with a lower format looks for it only here. It must stop, rather than apply the entry by its own rules.

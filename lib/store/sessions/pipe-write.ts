@@ -1,5 +1,4 @@
 import type { Applied, CallOptions } from "../../base/call.js";
-import { CALLER_LIMIT_MS } from "../../base/caller-limit.js";
 import { encodeCommand } from "../../base/codec/index.js";
 import { fieldsOf } from "../../base/fields.js";
 import { limitsOf } from "../../base/limits.js";
@@ -30,5 +29,5 @@ export function pipeWrite({ admission, internals }: PipeService, path: CommandPa
 
 /** A session has judged its action already. Only its attempts name the caller's time limit. */
 function isOfSession(options: CallOptions): boolean {
-  return CALLER_LIMIT_MS in fieldsOf(options);
+  return "callerLimitMs" in fieldsOf(options);
 }

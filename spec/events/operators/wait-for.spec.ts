@@ -11,14 +11,17 @@ const never = () => false;
 
 describe("waitFor", () => {
   let node: FakeNode;
+  let subscribersOfNode: number;
+  const subscribers = () => (node.folds as Subject<unknown>).observers.length;
   beforeEach(() => {
     jest.useFakeTimers();
     node = new FakeNode();
     node.turn(body("NodeStarted", { term: 0 }));
+    subscribersOfNode = subscribers();
   });
   afterEach(() => {
     expect(jest.getTimerCount()).toBe(0);
-    expect((node.folds as Subject<unknown>).observed).toBe(false);
+    expect(subscribers()).toBe(subscribersOfNode);
     jest.useRealTimers();
   });
 

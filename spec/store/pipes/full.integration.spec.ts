@@ -297,7 +297,7 @@ describeKinds("a full pipe", (kind) => {
     await using world = await openOutage(kind);
     const member = world.cluster.member("a");
     await fillThrough(world.cluster);
-    const { pipes } = requireCoordinationService(member.metrics);
+    const { pipes } = requireCoordinationService(member.node);
     await defined(pipes).reset("hook", { timeoutMs: 5_000, signal: undefined });
     await add(member, TEXT);
     await world.repair();

@@ -1,5 +1,4 @@
 /** `maxPendingProposals` as the bound for a slow state machine. */
-import { IS_UPKEEP } from "../../../lib/base/caller-limit.js";
 import { OverloadedError, pipeTransitions } from "../../../lib/index.js";
 import { scratchDirectories } from "../../sqlite/support.js";
 import { defined } from "../../support/defined.js";
@@ -93,7 +92,7 @@ describe("while the callers fill the bound", () => {
   it("the room of their own has a bound too", async () => {
     await using cluster = await BusyCluster.open("a plain node", emptyDirectory, BOUND);
     const load = new Load(cluster);
-    const upkeep = () => cluster.leader.node.propose(-1, { [IS_UPKEEP]: true } as never);
+    const upkeep = () => cluster.leader.node.propose(-1, { isUpkeep: true } as never);
     const [own, writes] = await cluster.drive(
       Promise.all([load.burst(upkeep, 1_001), load.burst(cluster.leader.write, 5)]),
     );
