@@ -21,7 +21,7 @@ describe("waitFor", () => {
   });
   afterEach(() => {
     expect(jest.getTimerCount()).toBe(0);
-    expect(subscribers()).toBe(subscribersOfNode);
+    expect(subscribers()).toBe(node.isOpen ? subscribersOfNode : 0);
     jest.useRealTimers();
   });
 
