@@ -1,4 +1,3 @@
-import { refuseUnknownOptions } from "../base/check.js";
 import { hintedCommit } from "../base/commit-hint.js";
 import { textOf } from "../base/errors.js";
 import type { PeerMessage } from "../base/ports.js";
@@ -22,18 +21,19 @@ import { Operators } from "./simulation/operators.js";
 import { Decisions, Dice, type Range, type SimulationPlan } from "./simulation/plan.js";
 import { Rollouts } from "./simulation/rollouts.js";
 import { SimulatedServer } from "./simulation/server.js";
-import { Stores } from "./simulation/stores/stores.js";
 import { count, type CountFamily, emptyCounts, Transcript } from "./simulation/transcript.js";
-import { WORKLOADS } from "./simulation/workloads.js";
+import type { Workload, WorkloadStores } from "./simulation/workload.js";
 import { settled, VirtualClock } from "./virtual-clock.js";
 
-export interface SimulatedClusterOptions {
+interface SimulatedClusterOptions {
   readonly seed: number;
   /** The number of servers in the first configuration. */
   readonly nodes: number;
   readonly plan: SimulationPlan;
-  /** The state machine on every node. Default: the built-in machine that `plan.workload` names. */
-  readonly machine?: AnyMachine;
+  /** The state machine on every node. */
+  readonly machine: AnyMachine;
+  /** @internal */
+  readonly workload?: Workload | undefined;
   /** See `SimulationOptions.skip`. */
   readonly skip?: readonly string[];
 }
@@ -61,11 +61,10 @@ export class SimulatedCluster {
   readonly rollouts: Rollouts;
   readonly faults: Faults;
   readonly jobs: Jobs;
-  /**
-   * Null unless the workload is `store`.
-   * @internal
-   */
-  readonly stores: Stores | null;
+  /** Null for a user's machine. @internal */
+  readonly workload: Workload | null;
+  /** Null unless the workload has stores. @internal */
+  readonly stores: WorkloadStores | null;
   /** @internal */
   readonly comparisons = new ComparisonInvariants(this);
   readonly facts = new FactInvariants(this);
@@ -100,13 +99,12 @@ export class SimulatedCluster {
   readonly #dice: Dice;
   readonly #founding: Configuration;
 
-  constructor(options: SimulatedClusterOptions) {
-    refuseUnknownOptions(options, ["seed", "nodes", "plan", "machine", "skip"]);
-    const { seed, nodes, plan, machine = WORKLOADS[plan.workload], skip = [] } = options;
+  constructor({ seed, nodes, plan, machine, workload, skip = [] }: SimulatedClusterOptions) {
     this.seed = seed;
     this.nodes = nodes;
     this.plan = plan;
     this.machine = machine;
+    this.workload = workload ?? null;
     this.syncLatencyMs = plan.syncLatencyMs;
     this.clockRates = plan.clockRates;
     this.#dice = new Dice(seed, "cluster");
@@ -129,7 +127,7 @@ export class SimulatedCluster {
     this.faults = new Faults(this);
     this.jobs = new Jobs(this);
     this.purity = this.hasBuiltInMachine ? null : PurityCheck.of(plan.node.compare, (error) => this.fail(error));
-    this.stores = machine === WORKLOADS.store ? new Stores(this) : null;
+    this.stores = workload?.storesOf(this) ?? null;
   }
 
   /**
@@ -248,8 +246,9 @@ export class SimulatedCluster {
     return this.#servers.some(({ disk }) => disk.image.lastLog.index > 0);
   }
 
+  /** True if the machine is one of rxraft's own tests, and not a user's. */
   get hasBuiltInMachine(): boolean {
-    return this.machine === WORKLOADS[this.plan.workload];
+    return this.workload !== null;
   }
 
   /** Call this when a node sends a message. */

@@ -1,7 +1,7 @@
 import { CHECKPOINT_HEADER } from "../../lib/base/checkpoint.js";
 import type { NodeId } from "../../lib/core/entry.js";
 import { type DiskMachine, onDisk } from "../../lib/index.js";
-import { DatabaseMachine, SimulatedDatabase } from "../../lib/testing/simulation/database.js";
+import { DatabaseMachine, SimulatedDatabase } from "../system/simulation/database.js";
 import { defined } from "./defined.js";
 import { ListMachine } from "./list-machine.js";
 import { MemoryCluster, type NodeRun, type NodeSettings, outcomeOf } from "./memory-cluster.js";

@@ -1,5 +1,5 @@
 import { Channel } from "../../lib/node/isolate/channel.js";
-import { simulate } from "../../lib/testing/simulate.js";
+import { simulate } from "../system/simulation/simulate.js";
 
 afterEach(() => jest.restoreAllMocks());
 

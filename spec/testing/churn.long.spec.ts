@@ -1,10 +1,11 @@
 import { MembershipChangeError } from "../../lib/base/errors.js";
 import type { PeerMessage } from "../../lib/base/ports.js";
-import { simulate, SimulationError, type SimulationOptions } from "../../lib/testing/simulate.js";
+import { SimulationError } from "../../lib/testing/simulate.js";
 import type { SimulatedCluster } from "../../lib/testing/simulated-cluster.js";
 import { MEMBERSHIP_OPERATION_NAMES } from "../../lib/testing/simulation/operators.js";
 import type { SimulatedNode } from "../../lib/testing/simulation/run.js";
 import type { SimulatedServer } from "../../lib/testing/simulation/server.js";
+import { simulate, type SimulationOptions } from "../system/simulation/simulate.js";
 import { KeptSeeds } from "../support/kept-seeds.js";
 import { CHURN } from "./random-simulations.js";
 

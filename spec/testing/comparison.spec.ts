@@ -1,5 +1,7 @@
 import type { EventOf, RaftEvent } from "../../lib/index.js";
-import { simulate, type SimulatedCluster, type SimulationOptions } from "../../lib/testing/index.js";
+import type { SimulatedCluster } from "../../lib/testing/simulated-cluster.js";
+import { simulate, type SimulationOptions } from "../system/simulation/simulate.js";
+import type { Stores } from "../system/simulation/stores/stores.js";
 import { long } from "../support/long.js";
 import { KeptSeeds } from "../support/kept-seeds.js";
 
@@ -61,7 +63,7 @@ describe("simulated members", () => {
       expect(counts.checked["call of a member that knows its state to be wrong"]).toBeGreaterThan(0);
       const verdict = {
         verdict: "differ",
-        outvoted: [cluster.stores?.wrongReducer?.id],
+        outvoted: [(cluster.stores as Stores).wrongReducer?.id],
         difference: { path: "state.removals.bob" },
       };
       expect(lastVerdicts(events)).toMatchObject([verdict, verdict, verdict]);

@@ -1,5 +1,5 @@
-import { simulate } from "../../lib/testing/simulate.js";
 import type { SimulatedCluster } from "../../lib/testing/simulated-cluster.js";
+import { simulate } from "../system/simulation/simulate.js";
 
 jest.setTimeout(900_000); // one test simulates many seeds
 

@@ -9,8 +9,8 @@ import {
   withSessions,
 } from "../../lib/index.js";
 import { openTestNodes, openTestStores, simulate, SimulationError } from "../../lib/testing/index.js";
-import { DatabaseMachine, SimulatedDatabase } from "../../lib/testing/simulation/database.js";
 import type { TestClock } from "../../lib/testing/test-clock.js";
+import { DatabaseMachine, SimulatedDatabase } from "../system/simulation/database.js";
 import { defined } from "../support/defined.js";
 import { long } from "../support/long.js";
 
@@ -396,6 +396,6 @@ describe("a simulation", () => {
     const { comparable: _, ...bare } = notebook(pure);
     const machine = { create: () => bare, nextCommand: () => "milk" };
     await expect(simulate({ seed: 1, machine, compare: { strict: true } })).rejects.toThrow("comparable()");
-    await expect(simulate({ seed: 1, compare: { ignore: ["notes"] } })).rejects.toThrow(ConfigError);
+    await expect(simulate({ ...optionsOf(pure), compare: { ignore: ["notes"] } })).rejects.toThrow(ConfigError);
   });
 });

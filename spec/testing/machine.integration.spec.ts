@@ -1,19 +1,20 @@
 import type { Committed } from "../../lib/base/ports.js";
 import { simulate, SimulationError, type SimulationOptions } from "../../lib/testing/simulate.js";
 import type { SimulatedMachine } from "../../lib/testing/simulation/machines.js";
+import type { SimulationPlan } from "../../lib/testing/simulation/plan.js";
 import { long } from "../support/long.js";
+import { simulate as simulateWorkload } from "../system/simulation/simulate.js";
 import { Adder, adding, addingWithoutQueries } from "./adder.js";
 
-const SLOW_SNAPSHOTS: SimulationOptions["plan"] = {
-  workload: "key-value",
+const SLOW_SNAPSHOTS: Partial<SimulationPlan> = {
   applyLatencyMs: null,
   snapshot: { chunkBytes: 100, chunkDelayMs: [5, 30] },
 };
 
 describe("a simulation of a machine with sessions", () => {
   long(test)("gives the same result when the same seed runs again", async () => {
-    const options: SimulationOptions = { seed: 3, turns: 400, plan: { workload: "key-value" } };
-    expect(await simulate(options)).toEqual(await simulate(options));
+    const options = { seed: 3, turns: 400, plan: { workload: "key-value" } } as const;
+    expect(await simulateWorkload(options)).toEqual(await simulateWorkload(options));
   });
 
   test("accepts queries that JSON can't print", async () => {

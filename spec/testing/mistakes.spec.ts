@@ -1,4 +1,4 @@
-import { simulate } from "../../lib/testing/simulate.js";
+import { simulate } from "../system/simulation/simulate.js";
 import { endingWith } from "../system/mutants/mistake-mutants.js";
 import { long } from "../support/long.js";
 

@@ -1,4 +1,4 @@
-import { simulate } from "../../lib/testing/simulate.js";
+import { simulate } from "../system/simulation/simulate.js";
 import { OVERLOAD } from "../system/mutants/overload-mutants.js";
 
 /** Every run checks that no refused write is ever applied. */

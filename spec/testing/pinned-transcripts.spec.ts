@@ -1,5 +1,5 @@
-import { simulate, type SimulationOptions } from "../../lib/testing/simulate.js";
 import { FAULT_NAMES } from "../../lib/testing/simulation/faults.js";
+import { simulate, type SimulationOptions } from "../system/simulation/simulate.js";
 import { long } from "../support/long.js";
 import { hideWordingFromTranscripts } from "../support/without-wording.js";
 

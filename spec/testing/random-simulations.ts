@@ -1,8 +1,8 @@
-import type { SimulationOptions } from "../../lib/testing/simulate.js";
 import { MEMBERSHIP_OPERATION_NAMES } from "../../lib/testing/simulation/operators.js";
-import type { SimulationPlan } from "../../lib/testing/simulation/plan.js";
+import type { SimulationOptions } from "../system/simulation/simulate.js";
+import type { Plan } from "../system/simulation/plan.js";
 
-export const CHURN: Partial<SimulationPlan> = {
+export const CHURN: Partial<Plan> = {
   operations: [...MEMBERSHIP_OPERATION_NAMES, "retirement", "transfer"],
   operationGapMs: [5, 150],
   spareServers: 3,

@@ -1,7 +1,7 @@
 import type { Transport } from "../../lib/base/ports.js";
 import { isJoint } from "../../lib/core/configuration.js";
-import type { SimulationOptions } from "../../lib/testing/simulate.js";
 import type { SimulatedCluster } from "../../lib/testing/simulated-cluster.js";
+import type { SimulationOptions } from "../system/simulation/simulate.js";
 import { defined } from "../support/defined.js";
 
 interface RareSituation {

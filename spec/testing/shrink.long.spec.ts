@@ -1,7 +1,8 @@
-import { shrink } from "../../lib/testing/shrink.js";
-import { simulate, SimulationError, type SimulationOptions } from "../../lib/testing/simulate.js";
+import { SimulationError } from "../../lib/testing/simulate.js";
 import type { SimulatedCluster } from "../../lib/testing/simulated-cluster.js";
 import { compactSkip, Decisions } from "../../lib/testing/simulation/plan.js";
+import { shrink } from "../system/simulation/simulate.js";
+import { simulate, type SimulationOptions } from "../system/simulation/simulate.js";
 
 /** After a crash, the disks have lost the term and the vote that they had acknowledged. */
 function forgetfulDisks(cluster: SimulatedCluster): void {

@@ -1,6 +1,6 @@
 import { PipeAdmission } from "../../lib/store/coordination/pipes/pipe-admission.js";
-import { simulate } from "../../lib/testing/index.js";
-import { PIPE_WARNINGS } from "../../lib/testing/simulation/pipes/pipes.js";
+import { simulate } from "../system/simulation/simulate.js";
+import { PIPE_WARNINGS } from "../system/simulation/pipes/pipes.js";
 import { KeptSeeds } from "../support/kept-seeds.js";
 import { catchWarnings } from "../support/warnings.js";
 

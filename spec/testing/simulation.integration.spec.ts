@@ -1,6 +1,7 @@
 import type { PeerMessage } from "../../lib/base/ports.js";
-import { simulate, SimulationError, type SimulationOptions } from "../../lib/testing/simulate.js";
+import { SimulationError } from "../../lib/testing/simulate.js";
 import type { SimulatedCluster } from "../../lib/testing/simulated-cluster.js";
+import { simulate, type SimulationOptions } from "../system/simulation/simulate.js";
 import { long, longButFirst } from "../support/long.js";
 import { KeptSeeds } from "../support/kept-seeds.js";
 import { RANDOM_SIMULATIONS } from "./random-simulations.js";

@@ -1,8 +1,10 @@
-import { simulate, type SimulationOptions } from "../../lib/testing/simulate.js";
+import { simulate as simulateMachine } from "../../lib/testing/simulate.js";
 import type { SimulatedCluster } from "../../lib/testing/simulated-cluster.js";
 import { FAULT_NAMES } from "../../lib/testing/simulation/faults.js";
 import { MEMBERSHIP_OPERATION_NAMES, OPERATION_NAMES } from "../../lib/testing/simulation/operators.js";
-import { addCounts, emptyCounts, type SimulationCounts } from "../../lib/testing/simulation/transcript.js";
+import { emptyCounts, type SimulationCounts } from "../../lib/testing/simulation/transcript.js";
+import { simulate, type SimulationOptions } from "../system/simulation/simulate.js";
+import { addCounts } from "../system/simulation/counts.js";
 import { adding, addingWithoutQueries } from "./adder.js";
 import { CHURN, RANDOM_SIMULATIONS } from "./random-simulations.js";
 
@@ -153,7 +155,7 @@ describe("more seeds than in the gate", () => {
   });
 
   test.each([2, 3, 4])("seed %i accepts a state machine of the user, with or without queries", async (seed) => {
-    await expect(simulate({ seed, turns: 500, machine: adding })).resolves.toMatchObject({ seed });
-    await expect(simulate({ seed, turns: 300, machine: addingWithoutQueries })).resolves.toMatchObject({ seed });
+    await expect(simulateMachine({ seed, turns: 500, machine: adding })).resolves.toMatchObject({ seed });
+    await expect(simulateMachine({ seed, turns: 300, machine: addingWithoutQueries })).resolves.toMatchObject({ seed });
   });
 });

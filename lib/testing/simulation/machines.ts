@@ -22,7 +22,6 @@ import { CheckedApply } from "../purity/checked-apply.js";
 import type { Dice } from "./plan.js";
 import { type Process, wait } from "./process.js";
 import { type SimulatedServer, SnapshotFault } from "./server.js";
-import { StoreOnDisk } from "./stores/store-on-disk.js";
 
 /**
  * A state machine for `simulate` to run on every node, and the calls that its clients make. The clients propose
@@ -112,7 +111,6 @@ export class ObservedMachine implements StateMachine<SessionCommand<TaggedComman
   /** The commands that reached the machine under test during the last batch, by index. Retries never get there. */
   readonly #applied = new Map<LogIndex, TaggedCommand>();
   readonly #sessions: StateMachine<SessionCommand<TaggedCommand>, unknown, unknown, unknown>;
-  readonly #onDisk: StoreOnDisk | null;
 
   constructor(
     machine: AnyMachine,
@@ -126,11 +124,10 @@ export class ObservedMachine implements StateMachine<SessionCommand<TaggedComman
     const version = server.cluster.rollouts.versionAtStart(server);
     const onCommand = ({ index, command }: Committed<unknown>): void =>
       void this.#applied.set(index, command as TaggedCommand);
-    const { database } = server;
-    const store = server.cluster.stores?.programs.machineOf(server, version, database === null ? onCommand : null);
-    this.#onDisk = store && database ? new StoreOnDisk(store, database.wrap(store, clock), onCommand) : null;
+    const { stores } = server.cluster;
     const inner =
-      this.#onDisk?.machine ?? store ?? new UntaggingMachine(machine.create(), server, clock, version, onCommand);
+      stores?.machineOf(server, clock, version, onCommand) ??
+      new UntaggingMachine(machine.create(), server, clock, version, onCommand);
     const sessions = withSessions(inner, {
       resultCodec: machine.valueCodec ?? msgpackCodec(),
       version,
@@ -144,10 +141,7 @@ export class ObservedMachine implements StateMachine<SessionCommand<TaggedComman
     passDatabase(sessions, this);
     passComparable(sessions, this);
     this.notices = sessions.notices;
-    sessions.notices.subscribe((notice) => {
-      if (notice.type === "SessionExpired" || notice.type === "SessionClosed")
-        server.cluster.stores?.time?.timers.sessionEnded(notice.session, notice.index);
-    });
+    sessions.notices.subscribe((notice) => stores?.observeNotice(notice));
     this.layers = { inner, sessions };
     this.versioning = { version, neededFor: (command) => sessions.versioning?.neededFor(command) ?? 0 };
   }
@@ -187,12 +181,6 @@ export class ObservedMachine implements StateMachine<SessionCommand<TaggedComman
     return this.#sessions.reset();
   }
 
-  /** What a member in memory would save after the entry at `index`; null while the database is ahead of that entry. */
-  peek(index: LogIndex): AsyncIterable<Uint8Array> | null {
-    if ((this.server.database?.files.reached ?? 0) > index) return null;
-    return this.#onDisk?.peek(this.#sessions) ?? this.#sessions.snapshot();
-  }
-
   async *#untilFault(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
     yield* chunks;
     if (this.server.isSnapshotFailing) throw new SnapshotFault("on purpose, at the end of a snapshot");
@@ -224,7 +212,7 @@ export class ObservedMachine implements StateMachine<SessionCommand<TaggedComman
   #observeTables(index: number): void {
     const { cluster, id } = this.server;
     if (this.process.isAlive) cluster.facts.observeTables(id, index);
-    cluster.stores?.observeTables(id, index, this);
+    cluster.stores?.observeTables(this.server, index, this);
   }
 }
 

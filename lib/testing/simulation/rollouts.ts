@@ -11,7 +11,7 @@ const CALL_OFF_MS = 30_000;
 /**
  * Rolls out new versions of the state machine, one server at a time. At each start, a server is upgraded or rolled back
  * at random. One server goes last: once it is upgraded, nobody goes back, and the next rollout begins. Clients send
- * commands of their server's version throughout, and no server may ever stop applying. In the `store` workload, each
+ * commands of their server's version throughout, and no server may ever stop applying. With stores, each
  * version has a migration.
  */
 export class Rollouts {
@@ -55,7 +55,7 @@ export class Rollouts {
     this.#isActive = false;
   }
 
-  /** Only stores are compared across versions. So the other workloads end by taking the last rollout back. */
+  /** Only stores are compared across versions. So the other runs end by taking the last rollout back. */
   async callOff(): Promise<void> {
     const { cluster } = this;
     if (cluster.stores !== null) return;

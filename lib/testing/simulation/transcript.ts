@@ -189,7 +189,6 @@ function describeEvent(event: RaftEventBody): string {
 
 /**
  * Statistics of a simulation. Each field maps a name, such as the name of a fault, to how often it occurred.
- * `addCounts` sums up several runs.
  */
 export interface SimulationCounts {
   readonly events: Record<string, number>;
@@ -209,8 +208,6 @@ export interface SimulationCounts {
 
 export type CountFamily = keyof SimulationCounts;
 
-const FAMILIES: readonly CountFamily[] = ["faults", "operations", "calls", "checked", "events", "inputs", "messages"];
-
 export function emptyCounts(): SimulationCounts {
   return { events: {}, faults: {}, operations: {}, inputs: {}, messages: {}, calls: {}, checked: {} };
 }
@@ -218,26 +215,6 @@ export function emptyCounts(): SimulationCounts {
 export function count(counts: SimulationCounts, family: CountFamily, name: string, times = 1): void {
   const table = counts[family];
   table[name] = (table[name] ?? 0) + times;
-}
-
-/** Adds `more` to `sum`. */
-export function addCounts(sum: SimulationCounts, more: SimulationCounts): void {
-  for (const family of FAMILIES) {
-    for (const [name, times] of Object.entries(more[family])) count(sum, family, name, times);
-  }
-}
-
-/** Formats the counts as a table, with one section for each field of `SimulationCounts`. */
-export function countsText(counts: SimulationCounts): string {
-  const width = Math.max(...FAMILIES.flatMap((family) => Object.keys(counts[family]).map(({ length }) => length)), 28);
-  const sections = FAMILIES.map((family) => {
-    const rows = Object.entries(counts[family]).sort(([a], [b]) => (a < b ? -1 : 1));
-    return [
-      family,
-      ...rows.map(([name, times]) => `  ${name.padEnd(width)} ${times.toLocaleString("en").padStart(14)}`),
-    ].join("\n");
-  });
-  return sections.join("\n\n");
 }
 
 /** Cached, because test runners make every access to a global such as `Math` slow. */

@@ -1,7 +1,7 @@
 import { rmSync } from "node:fs";
 import { firstValueFrom } from "rxjs";
 import { DivergedError, ofType, onDisk, openReplicated, type RaftEvent, type StateMachine, waitFor } from "rxraft";
-import { DatabaseMachine, SimulatedDatabase } from "../../../lib/testing/simulation/database.js";
+import { DatabaseMachine, SimulatedDatabase } from "../../system/simulation/database.js";
 // Compiles the code of the worker thread now, and not during the first test.
 import "../isolate/fixture.js";
 import { defined } from "../../support/defined.js";

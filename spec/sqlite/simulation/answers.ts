@@ -1,4 +1,4 @@
-import { assertLinearizable, type CallHandle, History } from "../../../lib/testing/index.js";
+import { assertLinearizable, type CallHandle, History } from "../../../lib/testing/linearizability.js";
 import { must } from "../../../lib/testing/invariants.js";
 import { ACCOUNT_MODEL, type Answer, type Booking, type Row, type Rows } from "./releases.js";
 

@@ -1,7 +1,7 @@
 import { LockLostError, ProposalIndeterminateError, type Transition } from "../../../lib/index.js";
 import { must } from "../../../lib/testing/invariants.js";
 import { isRefusal } from "../../../lib/testing/simulation/clients.js";
-import { Pipes } from "../../../lib/testing/simulation/pipes/pipes.js";
+import { Pipes } from "../../system/simulation/pipes/pipes.js";
 import { type Booking, isPartOf, type Rows } from "./releases.js";
 import type { Situation } from "./situations.js";
 import type { World } from "./world.js";

@@ -1,12 +1,8 @@
 import type { HttpClient } from "../../../lib/cli/http-client.js";
 import { untilReady, type StateReport, stateOf, poll } from "../../../lib/cli/cluster.js";
-import {
-  keyValueModel,
-  type KeyValueOperation,
-  type KeyValueResult,
-} from "../../../lib/testing/linearizability-models.js";
 import { checkLinearizable, type History } from "../../../lib/testing/linearizability.js";
 import type { Dice } from "../../../lib/testing/simulation/plan.js";
+import { keyValueModel, type KeyValueOperation, type KeyValueResult } from "../simulation/key-value-model.js";
 import type { ChaosCluster, ChaosMember } from "./cluster.js";
 
 const PAGE_ENTRIES = 1000;

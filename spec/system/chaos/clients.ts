@@ -3,13 +3,9 @@ import { pause } from "../../../lib/base/waits.js";
 import type { Acknowledgements } from "../../../lib/cli/check/writes.js";
 import type { HttpClient, HttpReply } from "../../../lib/cli/http-client.js";
 import type { KvResult } from "../../../lib/cli/kv-service/kv-machine.js";
-import type {
-  KeyValueExpectation,
-  KeyValueOperation,
-  KeyValueResult,
-} from "../../../lib/testing/linearizability-models.js";
 import type { History } from "../../../lib/testing/linearizability.js";
 import { Dice } from "../../../lib/testing/simulation/plan.js";
+import type { KeyValueExpectation, KeyValueOperation, KeyValueResult } from "../simulation/key-value-model.js";
 import { Ledger, type Register, Registers } from "./checks.js";
 import type { ChaosMember } from "./cluster.js";
 import { Pace } from "./pace.js";

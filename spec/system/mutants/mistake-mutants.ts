@@ -1,8 +1,8 @@
-import type { SimulationPlan } from "../../../lib/testing/simulation/plan.js";
+import type { Plan } from "../simulation/plan.js";
 import type { Circumstances, Mutant } from "./mutants.js";
 
 /** A calm run that ends with a mistake of the operator. A sole founder first gets members. */
-export function endingWith(endsWithMistake: NonNullable<SimulationPlan["endsWithMistake"]>): Circumstances {
+export function endingWith(endsWithMistake: NonNullable<Plan["endsWithMistake"]>): Circumstances {
   const plan = { endsWithMistake, workload: "journal", databaseShare: 0, timeoutFactors: [1], faults: [] } as const;
   if (endsWithMistake !== "emptied founder") return { turns: 150, plan: { ...plan, operations: [] } };
   const growth = { operations: ["add"], operationGapMs: [5, 100], hasRollouts: false } as const;

@@ -1,4 +1,4 @@
-import type { SimulationPlan } from "../../../lib/testing/simulation/plan.js";
+import type { Plan } from "../simulation/plan.js";
 import { COMPARISON_MUTANTS } from "./comparison-mutants.js";
 import { DISK_MUTANTS } from "./disk-mutants.js";
 import { EVENT_MUTANTS } from "./event-mutants.js";
@@ -11,7 +11,7 @@ import { TIME_MUTANTS } from "./time-mutants.js";
 
 /** Settings of the simulation for all seeds. They replace the random settings of each seed. */
 export interface Circumstances {
-  readonly plan: Partial<SimulationPlan>;
+  readonly plan: Partial<Plan>;
   readonly turns: number;
   /** Default: 3 to 5, by the seed. */
   readonly nodes?: number;

@@ -1,9 +1,9 @@
-import type { SimulationPlan } from "../../../lib/testing/simulation/plan.js";
+import type { Plan } from "../simulation/plan.js";
 import type { Circumstances, Mutant } from "./mutants.js";
 
 /** Clients that mostly read a journal, in a cluster in which nothing happens beyond `plan`. */
-function readers(nodes: number, turns: number, plan: Partial<SimulationPlan>): Circumstances {
-  const calm: Partial<SimulationPlan> = {
+function readers(nodes: number, turns: number, plan: Partial<Plan>): Circumstances {
+  const calm: Partial<Plan> = {
     workload: "journal",
     link: { lossRate: 0, duplicateRate: 0, delayMs: [1, 5] },
     node: { electionTimeoutMinMs: 100, electionTimeoutMaxMs: 150, heartbeatIntervalMs: 40 },

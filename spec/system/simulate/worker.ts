@@ -2,11 +2,12 @@ import { inspect } from "node:util";
 import { parentPort } from "node:worker_threads";
 import { InvariantViolation } from "../../../lib/testing/invariants.js";
 import { LinearizabilityError } from "../../../lib/testing/index.js";
-import { shrink } from "../../../lib/testing/shrink.js";
-import { simulate, SimulationError, type SimulationResult } from "../../../lib/testing/simulate.js";
+import { SimulationError, type SimulationResult } from "../../../lib/testing/simulate.js";
 import type { FaultName } from "../../../lib/testing/simulation/faults.js";
-import { PIPE_WARNINGS } from "../../../lib/testing/simulation/pipes/pipes.js";
-import { planOf } from "../../../lib/testing/simulation/plan.js";
+import { shrink } from "../simulation/simulate.js";
+import { simulate } from "../simulation/simulate.js";
+import { PIPE_WARNINGS } from "../simulation/pipes/pipes.js";
+import { workloadPlanOf } from "../simulation/plan.js";
 import { DatabaseRunError, simulateDatabases } from "../../sqlite/simulation/simulate.js";
 import type { SituationCounts } from "../../sqlite/simulation/situations.js";
 import { catchWarnings } from "../../support/warnings.js";
@@ -74,7 +75,7 @@ async function runSqlite(task: SimulationTask): Promise<SimulationAnswer> {
 
 async function runNodes(task: SimulationTask): Promise<SimulationAnswer> {
   const { seed, turns, nodes, faults, skip, shrinkRuns } = task;
-  const hasPipes = planOf(seed).workload === "store" && seed % 2 === 1;
+  const hasPipes = workloadPlanOf(seed).workload === "store" && seed % 2 === 1;
   const plan = { ...(faults !== null && { faults }), ...(hasPipes && { hasPipes }) };
   const options = { seed, turns, nodes, skip, ...(Object.keys(plan).length > 0 && { plan }) };
   try {

@@ -1,11 +1,9 @@
 import type { RaftEvent } from "../../../lib/core/events.js";
-import {
-  planOf,
-  simulate,
-  type SimulatedCluster,
-  SimulationError,
-  type SimulationPlan,
-} from "../../../lib/testing/index.js";
+import { planOf } from "../../../lib/testing/simulation/plan.js";
+import type { SimulatedCluster } from "../../../lib/testing/simulated-cluster.js";
+import { SimulationError } from "../../../lib/testing/index.js";
+import { simulate } from "../simulation/simulate.js";
+import type { Plan } from "../simulation/plan.js";
 
 /** A run continues for this many events after a failure, because a wrong message shows only in later events. */
 const EVENTS_AFTER_FAILURE = 500;
@@ -45,7 +43,7 @@ export async function record(seed: number, turns: number, plan = eventfulPlan(se
 }
 
 /** Adds crashes, lost disks, transfers and membership changes to the plan of a seed. Few calls keep the logs short. */
-function eventfulPlan(seed: number): Partial<SimulationPlan> {
+function eventfulPlan(seed: number): Partial<Plan> {
   const { faults, operations } = planOf(seed);
   return {
     // Together with the frequent lost disks, bit rot could destroy the data of a majority.

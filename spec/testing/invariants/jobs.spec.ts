@@ -1,8 +1,11 @@
 import { fieldsOf } from "../../../lib/base/fields.js";
 import { LeaseWatch } from "../../../lib/events/leadership.js";
 import { SharedCells } from "../../../lib/node/isolate/shared-cells.js";
-import { InvariantViolation, planOf, SimulatedCluster } from "../../../lib/testing/index.js";
+import { InvariantViolation } from "../../../lib/testing/invariants.js";
+import { planOf } from "../../../lib/testing/simulation/plan.js";
+import { SimulatedCluster } from "../../../lib/testing/simulated-cluster.js";
 import { defined } from "../../support/defined.js";
+import { MACHINES } from "../../system/simulation/machines.js";
 
 const BLOCKED_MS = 3_000;
 
@@ -11,9 +14,10 @@ function calmCluster(): SimulatedCluster {
   return new SimulatedCluster({
     seed: 1,
     nodes: 2,
+    machine: MACHINES.journal,
+    workload: { databaseOf: () => null, storesOf: () => null },
     plan: {
       ...planOf(1),
-      workload: "journal",
       link: { lossRate: 0, duplicateRate: 0, delayMs: [1, 1] },
       syncLatencyMs: [1, 1],
       applyLatencyMs: [20, 20], // so that the starts of several jobs share a batch
@@ -21,7 +25,7 @@ function calmCluster(): SimulatedCluster {
       clockRates: [1],
       timeoutFactors: [1],
       threadShare: 1,
-      databaseShare: 0,
+      toleratesBusyLeader: false,
       areLeasesSafe: true,
       hasSchedules: true,
       hasPriorities: false,

@@ -1,10 +1,6 @@
-import {
-  assertLinearizable,
-  type Call,
-  checkLinearizable,
-  keyValueModel,
-  type Model,
-} from "../../../lib/testing/index.js";
+import { assertLinearizable, checkLinearizable } from "../../../lib/testing/linearizability.js";
+import type { Call, Model } from "../../../lib/testing/index.js";
+import { keyValueModel } from "../../system/simulation/key-value-model.js";
 import { type KeyValueCall, linearizableHistory, parseHistory } from "./histories.js";
 
 describe("checkLinearizable", () => {

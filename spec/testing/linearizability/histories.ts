@@ -1,12 +1,10 @@
 import { Random } from "../../../lib/core/random.js";
+import type { Call, Model, Outcome } from "../../../lib/testing/index.js";
 import type {
-  Call,
   KeyValueExpectation,
   KeyValueOperation,
   KeyValueResult,
-  Model,
-  Outcome,
-} from "../../../lib/testing/index.js";
+} from "../../system/simulation/key-value-model.js";
 
 export type KeyValueCall = Call<KeyValueOperation, KeyValueResult>;
 

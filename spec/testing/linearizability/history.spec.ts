@@ -1,10 +1,5 @@
-import {
-  checkLinearizable,
-  History,
-  keyValueModel,
-  type KeyValueOperation,
-  type KeyValueResult,
-} from "../../../lib/testing/index.js";
+import { checkLinearizable, History } from "../../../lib/testing/linearizability.js";
+import { keyValueModel, type KeyValueOperation, type KeyValueResult } from "../../system/simulation/key-value-model.js";
 
 const put: KeyValueOperation = { type: "put", key: "a", value: "1" };
 

@@ -1,9 +1,5 @@
-import {
-  checkLinearizable,
-  keyValueModel,
-  type KeyValueOperation,
-  type KeyValueResult,
-} from "../../../lib/testing/index.js";
+import { checkLinearizable } from "../../../lib/testing/linearizability.js";
+import { keyValueModel, type KeyValueOperation, type KeyValueResult } from "../../system/simulation/key-value-model.js";
 import type { KeyValueCall } from "./histories.js";
 
 const key = "x";

@@ -1,9 +1,6 @@
-import {
-  assertLinearizable,
-  checkLinearizable,
-  keyValueModel,
-  LinearizabilityError,
-} from "../../../lib/testing/index.js";
+import { assertLinearizable, checkLinearizable } from "../../../lib/testing/linearizability.js";
+import { LinearizabilityError } from "../../../lib/testing/index.js";
+import { keyValueModel } from "../../system/simulation/key-value-model.js";
 import { hasLinearizableOrder, parseHistory } from "./histories.js";
 
 const GOOD: readonly (readonly [name: string, picture: string])[] = [

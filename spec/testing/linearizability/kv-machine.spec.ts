@@ -1,12 +1,7 @@
 import fc from "fast-check";
 import { type KvAnswer, type KvCommand, KvMachine, type KvResult } from "../../../lib/cli/kv-service/kv-machine.js";
-import {
-  checkLinearizable,
-  History,
-  keyValueModel,
-  type KeyValueOperation,
-  type KeyValueResult,
-} from "../../../lib/testing/index.js";
+import { checkLinearizable, History } from "../../../lib/testing/linearizability.js";
+import { keyValueModel, type KeyValueOperation, type KeyValueResult } from "../../system/simulation/key-value-model.js";
 
 const keys = fc.constantFrom("a", "b");
 const expectations = fc.oneof(

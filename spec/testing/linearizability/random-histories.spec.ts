@@ -1,6 +1,7 @@
 import fc from "fast-check";
 import { Random } from "../../../lib/core/random.js";
-import { checkLinearizable, keyValueModel, type KeyValueResult } from "../../../lib/testing/index.js";
+import { checkLinearizable } from "../../../lib/testing/linearizability.js";
+import { keyValueModel, type KeyValueResult } from "../../system/simulation/key-value-model.js";
 import { long } from "../../support/long.js";
 import { hasLinearizableOrder, type HistoryShape, type KeyValueCall, linearizableHistory } from "./histories.js";
 

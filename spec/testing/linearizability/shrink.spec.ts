@@ -1,4 +1,5 @@
-import { checkLinearizable, keyValueModel } from "../../../lib/testing/index.js";
+import { checkLinearizable } from "../../../lib/testing/linearizability.js";
+import { keyValueModel } from "../../system/simulation/key-value-model.js";
 import { type HistoryShape, type KeyValueCall, linearizableHistory } from "./histories.js";
 
 describe("shrinking a history that is not linearizable", () => {

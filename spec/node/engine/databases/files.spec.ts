@@ -11,7 +11,7 @@ import {
   withSessions,
 } from "../../../../lib/index.js";
 import { recoverLostMajority, restoreBackup, saveBackup } from "../../../../lib/ops/recovery/index.js";
-import { DatabaseMachine, SimulatedDatabase } from "../../../../lib/testing/simulation/database.js";
+import { DatabaseMachine, SimulatedDatabase } from "../../../system/simulation/database.js";
 import type { ListDatabase } from "../../../support/disk-cluster.js";
 import { temporaryDirectory } from "../../../support/file-fixture.js";
 import { ListMachine } from "../../../support/list-machine.js";

@@ -1,4 +1,4 @@
-import { simulate } from "../../../../lib/testing/simulate.js";
+import { simulate } from "../../../system/simulation/simulate.js";
 
 test("simulated nodes with databases, with and without threads, keep every invariant through crashes", async () => {
   const { counts } = await simulate({

@@ -1,5 +1,5 @@
 import { OutdatedError, StorageError } from "../../../../lib/index.js";
-import { SimulatedDatabase } from "../../../../lib/testing/simulation/database.js";
+import { SimulatedDatabase } from "../../../system/simulation/database.js";
 import { defined } from "../../../support/defined.js";
 import { DiskCluster } from "../../../support/disk-cluster.js";
 import { ListMachine } from "../../../support/list-machine.js";

@@ -7,7 +7,7 @@ import {
   StorageFullError,
   withSessions,
 } from "../../../../lib/index.js";
-import { DatabaseMachine, SimulatedDatabase } from "../../../../lib/testing/simulation/database.js";
+import { DatabaseMachine, SimulatedDatabase } from "../../../system/simulation/database.js";
 import { defined } from "../../../support/defined.js";
 import { DiskCluster, withLaggard } from "../../../support/disk-cluster.js";
 import type { ListMachine } from "../../../support/list-machine.js";

@@ -4,7 +4,7 @@ import type { RemoteStore } from "../../../../lib/index.js";
 import { rightsOf } from "../../../../lib/remote/member/rights.js";
 import { must } from "../../../../lib/testing/invariants.js";
 import { Process, wait } from "../../../../lib/testing/simulation/process.js";
-import { type LinkEnd, SimulatedLink, type NetworkConditions } from "../../../../lib/testing/simulation/stores/link.js";
+import { type LinkEnd, SimulatedLink, type NetworkConditions } from "../../simulation/stores/link.js";
 import { keyOf } from "../../../sqlite/orders-webhook.js";
 import { contradictions, Customers } from "../customers.js";
 import type { Action, Order, queries } from "../table-orders.js";

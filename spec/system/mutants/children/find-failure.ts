@@ -4,12 +4,13 @@
  * the fixed part of their plans as JSON, a regular expression for the expected message, and optionally the number of
  * nodes.
  */
-import { simulate, SimulationError } from "../../../../lib/testing/simulate.js";
-import type { SimulationPlan } from "../../../../lib/testing/simulation/plan.js";
+import { SimulationError } from "../../../../lib/testing/simulate.js";
+import { simulate } from "../../simulation/simulate.js";
+import type { Plan } from "../../simulation/plan.js";
 
 const seeds = JSON.parse(process.argv[2] ?? "[]") as number[];
 const turns = Number(process.argv[3]);
-const plan = JSON.parse(process.argv[4] ?? "{}") as Partial<SimulationPlan>;
+const plan = JSON.parse(process.argv[4] ?? "{}") as Partial<Plan>;
 const expected = new RegExp(process.argv[5] ?? "");
 const NODES = process.argv[6] === undefined ? [3, 5, 4] : [Number(process.argv[6])];
 

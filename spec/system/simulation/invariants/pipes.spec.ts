@@ -1,6 +1,6 @@
-import type { PipedTransition } from "../../../lib/index.js";
-import { InvariantViolation } from "../../../lib/testing/index.js";
-import { PipeInvariants } from "../../../lib/testing/invariants/pipes.js";
+import type { PipedTransition } from "../../../../lib/index.js";
+import { InvariantViolation } from "../../../../lib/testing/invariants.js";
+import { PipeInvariants } from "./pipes.js";
 
 const START = { id: "10:1", key: "k10", index: 10, origin: "snapshot", reason: "start" } as const;
 const logged = (index: number) => ({ id: `${index}:1`, index, origin: "dispatch", action: index }) as const;

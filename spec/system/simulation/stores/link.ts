@@ -1,22 +1,22 @@
 import { Observable, type Subscriber } from "rxjs";
-import { Interruption, listen } from "../../../base/call.js";
-import { AccessError, TransportError } from "../../../base/errors.js";
-import type { CallSignal } from "../../../base/ports.js";
-import { Batcher } from "../../../remote/client/batcher.js";
-import { Hedger } from "../../../remote/client/hedger.js";
-import { UnsentError } from "../../../remote/client/link-errors.js";
-import { Pipeline } from "../../../remote/client/pipeline.js";
-import { queryBatcher } from "../../../remote/client/query-batcher.js";
-import { msgpackCodec } from "../../../base/codec/index.js";
-import { Queue } from "../../../core/queue.js";
-import type { Answer, Call, Caller, Following, Identity, Link } from "../../../remote/member/protocol.js";
-import type { Rights } from "../../../remote/member/rights.js";
-import type { OpenStream, StoreService } from "../../../remote/member/service.js";
-import { fromWire } from "../../../remote/member/wire-errors.js";
-import type { VirtualClock } from "../../virtual-clock.js";
-import type { Dice, Range } from "../plan.js";
-import type { Process } from "../process.js";
-import type { ServerRun } from "../run.js";
+import { Interruption, listen } from "../../../../lib/base/call.js";
+import { AccessError, TransportError } from "../../../../lib/base/errors.js";
+import type { CallSignal } from "../../../../lib/base/ports.js";
+import { Batcher } from "../../../../lib/remote/client/batcher.js";
+import { Hedger } from "../../../../lib/remote/client/hedger.js";
+import { UnsentError } from "../../../../lib/remote/client/link-errors.js";
+import { Pipeline } from "../../../../lib/remote/client/pipeline.js";
+import { queryBatcher } from "../../../../lib/remote/client/query-batcher.js";
+import { msgpackCodec } from "../../../../lib/base/codec/index.js";
+import { Queue } from "../../../../lib/core/queue.js";
+import type { Answer, Call, Caller, Following, Identity, Link } from "../../../../lib/remote/member/protocol.js";
+import type { Rights } from "../../../../lib/remote/member/rights.js";
+import type { OpenStream, StoreService } from "../../../../lib/remote/member/service.js";
+import { fromWire } from "../../../../lib/remote/member/wire-errors.js";
+import type { VirtualClock } from "../../../../lib/testing/virtual-clock.js";
+import type { Dice, Range } from "../../../../lib/testing/simulation/plan.js";
+import type { Process } from "../../../../lib/testing/simulation/process.js";
+import type { ServerRun } from "../../../../lib/testing/simulation/run.js";
 
 /** The state of one client's network. Faults replace it for a while. */
 export interface NetworkConditions {

@@ -1,10 +1,10 @@
-import type { LogIndex, NodeId } from "../../core/entry.js";
-import type { Comparison, RaftEvent } from "../../core/events.js";
-import { must } from "../invariants.js";
-import type { SimulatedCluster } from "../simulated-cluster.js";
-import { Dice } from "../simulation/plan.js";
-import { type Lists, WRONG_PATH } from "../simulation/stores/lists.js";
-import { isQuorum } from "./agreed-log.js";
+import type { LogIndex, NodeId } from "../../../../lib/core/entry.js";
+import type { Comparison, RaftEvent } from "../../../../lib/core/events.js";
+import { must } from "../../../../lib/testing/invariants.js";
+import type { SimulatedCluster } from "../../../../lib/testing/simulated-cluster.js";
+import { Dice } from "../../../../lib/testing/simulation/plan.js";
+import { isQuorum } from "../../../../lib/testing/invariants/agreed-log.js";
+import { type Lists, WRONG_PATH } from "../stores/lists.js";
 
 /**
  * Knows what the members should find while one server has a wrong reducer. A snapshot may give that server the right

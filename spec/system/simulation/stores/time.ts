@@ -1,12 +1,12 @@
-import { newSecret } from "../../../store/coordination/clock-and-random.js";
-import type { NodeId } from "../../../core/entry.js";
-import { must } from "../../invariants.js";
-import type { LockInvariants } from "../../invariants/locks.js";
-import { TimerInvariants, WRONG_CLOCK_MS } from "../../invariants/timers.js";
-import type { SimulatedCluster } from "../../simulated-cluster.js";
-import { isRefusal } from "../clients.js";
-import { Dice } from "../plan.js";
-import type { ServerRun } from "../run.js";
+import { newSecret } from "../../../../lib/store/coordination/clock-and-random.js";
+import type { NodeId } from "../../../../lib/core/entry.js";
+import { must } from "../../../../lib/testing/invariants.js";
+import type { SimulatedCluster } from "../../../../lib/testing/simulated-cluster.js";
+import { isRefusal } from "../../../../lib/testing/simulation/clients.js";
+import { Dice } from "../../../../lib/testing/simulation/plan.js";
+import type { ServerRun } from "../../../../lib/testing/simulation/run.js";
+import type { LockInvariants } from "../invariants/locks.js";
+import { TimerInvariants, WRONG_CLOCK_MS } from "../invariants/timers.js";
 import type { Application } from "./application.js";
 import type { ServingMember } from "./link.js";
 

@@ -1,6 +1,6 @@
-import type { Clock } from "../../../base/ports.js";
-import { pause } from "../../../base/waits.js";
-import type { Dice } from "../plan.js";
+import type { Clock } from "../../../../lib/base/ports.js";
+import { pause } from "../../../../lib/base/waits.js";
+import type { Dice } from "../../../../lib/testing/simulation/plan.js";
 
 /** The error that a receiver throws on purpose. */
 export class ReceiverFault extends Error {

@@ -1,5 +1,5 @@
 import type { Observable } from "rxjs";
-import { Interruption } from "../../../base/call.js";
+import { Interruption } from "../../../../lib/base/call.js";
 import {
   AccessError,
   ActionRefusedError,
@@ -11,22 +11,22 @@ import {
   LockLostError,
   OverloadedError,
   ProposalIndeterminateError,
-} from "../../../base/errors.js";
-import { pause } from "../../../base/waits.js";
-import { HeldLock, type Lock } from "../../../store/coordination/lock.js";
-import type { Store } from "../../../store/interface.js";
-import type { Querying } from "../../../store/queries/interface.js";
-import type { Job } from "../../../store/jobs/job-runner.js";
-import { type HoldingSlotContext, onSchedule } from "../../../store/jobs/on-schedule.js";
-import { type HoldingContext, whileHolding } from "../../../store/jobs/while-holding.js";
-import { must } from "../../invariants.js";
-import type { LockHost } from "../../invariants/locks.js";
-import type { DispatchedAction } from "../../invariants/stores.js";
-import type { SimulatedCluster } from "../../simulated-cluster.js";
-import { isRefusal } from "../clients.js";
-import { needsOwnVersion, type TaggedCommand } from "../machines.js";
-import { Dice } from "../plan.js";
-import { errorName } from "../run.js";
+} from "../../../../lib/base/errors.js";
+import { pause } from "../../../../lib/base/waits.js";
+import { HeldLock, type Lock } from "../../../../lib/store/coordination/lock.js";
+import type { Store } from "../../../../lib/store/interface.js";
+import type { Querying } from "../../../../lib/store/queries/interface.js";
+import type { Job } from "../../../../lib/store/jobs/job-runner.js";
+import { type HoldingSlotContext, onSchedule } from "../../../../lib/store/jobs/on-schedule.js";
+import { type HoldingContext, whileHolding } from "../../../../lib/store/jobs/while-holding.js";
+import { must } from "../../../../lib/testing/invariants.js";
+import type { SimulatedCluster } from "../../../../lib/testing/simulated-cluster.js";
+import { isRefusal } from "../../../../lib/testing/simulation/clients.js";
+import { needsOwnVersion, type TaggedCommand } from "../../../../lib/testing/simulation/machines.js";
+import { Dice } from "../../../../lib/testing/simulation/plan.js";
+import { errorName } from "../../../../lib/testing/simulation/run.js";
+import type { LockHost } from "../invariants/locks.js";
+import type { DispatchedAction } from "../invariants/stores.js";
 import { PROXY_REFUSAL } from "./link.js";
 import {
   type Counted,
@@ -92,7 +92,7 @@ export class Application {
     const dice = new Dice(cluster.seed, `steady job of ${this.#name}`); // it lasts, so that it meets the long queues
     if (stores.hasQueues && dice.chance(0.6))
       this.#start("whileHolding", () => this.#hold(dice, ["green", "gold", "grey"], Infinity));
-    if (cluster.plan.hasQueries === true) this.#askLater(new Dice(cluster.seed, `queries of ${this.#name}`));
+    if (stores.plan.hasQueries) this.#askLater(new Dice(cluster.seed, `queries of ${this.#name}`));
   }
 
   /** Says why the application has not come to rest with the newest state; null if it has. */

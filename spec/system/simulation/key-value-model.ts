@@ -1,4 +1,4 @@
-import type { Model } from "./linearizability.js";
+import type { Model } from "../../../lib/testing/linearizability.js";
 
 /**
  * The precondition of a write:

@@ -1,23 +1,31 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 import { map } from "rxjs";
-import type { Committed } from "../../../base/ports.js";
-import { requireCoordinationService } from "../../../store/coordination/coordination-service.js";
-import type { LogIndex, NodeId } from "../../../core/entry.js";
-import { isBarred } from "../../../events/verdict.js";
-import { DEFAULT_LIMITS } from "../../../node/engine/options.js";
-import { DEFAULT_SERVICE_LIMITS, type ServedStore, StoreService } from "../../../remote/member/service.js";
-import type { LoggedCommand, LoggedResult } from "../../../store/sessions/session-command.js";
-import { ReplicatedStore } from "../../../store/store.js";
-import { waitingRead } from "../../../store/waiting-read.js";
-import type { Transition } from "../../../store/transitions.js";
-import { LockInvariants } from "../../invariants/locks.js";
-import { type DispatchedAction, StoreInvariants } from "../../invariants/stores.js";
-import { TransitionInvariants } from "../../invariants/transitions.js";
-import { WrongReducer } from "../../invariants/wrong-reducer.js";
-import type { SimulatedCluster } from "../../simulated-cluster.js";
-import { type ObservedMachine, type TaggedCommand, taggedCodecOf } from "../machines.js";
-import { Dice } from "../plan.js";
-import type { ServerRun } from "../run.js";
+import type { Clock, Committed, MachineNotice } from "../../../../lib/base/ports.js";
+import { requireCoordinationService } from "../../../../lib/store/coordination/coordination-service.js";
+import type { LogIndex, NodeId } from "../../../../lib/core/entry.js";
+import { isBarred } from "../../../../lib/events/verdict.js";
+import { DEFAULT_LIMITS } from "../../../../lib/node/engine/options.js";
+import { DEFAULT_SERVICE_LIMITS, type ServedStore, StoreService } from "../../../../lib/remote/member/service.js";
+import type { LoggedCommand, LoggedResult } from "../../../../lib/store/sessions/session-command.js";
+import { ReplicatedStore } from "../../../../lib/store/store.js";
+import { waitingRead } from "../../../../lib/store/waiting-read.js";
+import type { Transition } from "../../../../lib/store/transitions.js";
+import type { SimulatedCluster } from "../../../../lib/testing/simulated-cluster.js";
+import {
+  type ObservedMachine,
+  type TaggedCommand,
+  taggedCodecOf,
+} from "../../../../lib/testing/simulation/machines.js";
+import { Dice } from "../../../../lib/testing/simulation/plan.js";
+import type { ServerRun } from "../../../../lib/testing/simulation/run.js";
+import type { SimulatedServer } from "../../../../lib/testing/simulation/server.js";
+import type { WorkloadStores } from "../../../../lib/testing/simulation/workload.js";
+import { LockInvariants } from "../invariants/locks.js";
+import { type DispatchedAction, StoreInvariants } from "../invariants/stores.js";
+import { TransitionInvariants } from "../invariants/transitions.js";
+import { WrongReducer } from "../invariants/wrong-reducer.js";
+import type { StoresPlan } from "../plan.js";
+import { ServerDatabase } from "../server-database.js";
 import { Application } from "./application.js";
 import type { ServingMember } from "./link.js";
 import { ListPipes } from "./list-pipes.js";
@@ -25,6 +33,7 @@ import type { Counted, Counts, Lists, User } from "./lists.js";
 import { type ListsMachine, Programs } from "./programs.js";
 import { CLIENT_FAULTS, RemoteClient } from "./remote-client.js";
 import { QUERIES } from "./search-page.js";
+import { StoreOnDisk } from "./store-on-disk.js";
 import { Time } from "./time.js";
 
 type MemberStore = ReplicatedStore<Counted, TaggedCommand, Counts, typeof QUERIES>;
@@ -44,7 +53,7 @@ const EDIT_MS = 5_000;
  * The `store` workload. Every server has a real store and a real `StoreService`. Clients in processes of their own use
  * real remote stores, over simulated links. All of them dispatch, read, take locks and run jobs.
  */
-export class Stores {
+export class Stores implements WorkloadStores {
   readonly locks: LockInvariants;
   readonly states: StoreInvariants;
   readonly programs: Programs;
@@ -62,26 +71,29 @@ export class Stores {
   /** The async context of a `WebServer`. Only some runs have one, because it slows down every promise until `close`. */
   readonly visitor: AsyncLocalStorage<User> | null;
   readonly #members = new WeakMap<ServerRun, Member>();
+  readonly #onDisk = new WeakMap<object, StoreOnDisk>();
   readonly #clients: readonly RemoteClient[];
   readonly #dice: Dice;
   readonly #transitions: TransitionInvariants;
   /** The indexes of all commands that a server has applied, in ascending order. */
   readonly #applied: LogIndex[] = [];
 
-  constructor(private readonly cluster: SimulatedCluster) {
+  constructor(
+    private readonly cluster: SimulatedCluster,
+    readonly plan: StoresPlan,
+  ) {
     this.#dice = new Dice(cluster.seed, "stores");
     this.locks = new LockInvariants(cluster);
-    this.time =
-      cluster.plan.hasTimers === true ? new Time(cluster, this.locks, (problem) => this.#await(problem)) : null;
-    this.pipes = cluster.plan.hasPipes === true ? new ListPipes(cluster) : null;
+    this.time = plan.hasTimers ? new Time(cluster, this.locks, (problem) => this.#await(problem)) : null;
+    this.pipes = plan.hasPipes ? new ListPipes(cluster) : null;
     this.programs = new Programs(cluster, this);
     const { initial, wrongId } = this.programs;
-    this.states = new StoreInvariants(cluster, this.locks, initial);
-    this.#transitions = new TransitionInvariants(cluster);
+    this.states = new StoreInvariants(cluster, this.locks, initial, plan.hasWrongReducer);
+    this.#transitions = new TransitionInvariants(cluster, plan.hasWrongReducer);
     this.wrongReducer = wrongId === null ? null : new WrongReducer(cluster, wrongId);
     this.hasQueues = cluster.plan.faults.length > 0 && new Dice(cluster.seed, "queues").chance(0.5);
     this.gapMs = this.#dice.pick([200, 500, 1500]);
-    const hasVisitors = cluster.plan.hasQueries === true && new Dice(cluster.seed, "visitors").chance(0.5);
+    const hasVisitors = plan.hasQueries && new Dice(cluster.seed, "visitors").chance(0.5);
     this.visitor = hasVisitors ? new AsyncLocalStorage() : null;
     const length = this.#dice.whole(2, 5);
     this.#clients = Array.from({ length }, (_, i) => new RemoteClient(`c${i + 1}`, cluster, this));
@@ -200,6 +212,20 @@ export class Stores {
       run.inApplication(() => void store.closeSession());
   }
 
+  machineOf(
+    server: SimulatedServer,
+    clock: Clock,
+    version: number,
+    onAction: (action: Committed<unknown>) => void,
+  ): ListsMachine {
+    const { database } = server;
+    if (database === null) return this.programs.machineOf(server, version, onAction);
+    const inMemory = this.programs.machineOf(server, version, null);
+    const onDisk = new StoreOnDisk(inMemory, database.wrap(inMemory, clock), onAction);
+    this.#onDisk.set(onDisk.machine, onDisk);
+    return onDisk.machine;
+  }
+
   /** Gives a node that has started its store, as `openReplicated` does. */
   open(run: ServerRun, machine: ObservedMachine): void {
     const { layers, versioning } = machine;
@@ -265,6 +291,11 @@ export class Stores {
     return (run && this.#members.get(run)) ?? null;
   }
 
+  observeNotice(notice: MachineNotice): void {
+    if (notice.type === "SessionExpired" || notice.type === "SessionClosed")
+      this.time?.timers.sessionEnded(notice.session, notice.index);
+  }
+
   /** @param action what the entry has passed to the reducer. */
   observeEntry({ index, command }: Committed<unknown>, result: unknown, action: TaggedCommand | null): void {
     if (index <= (this.#applied.at(-1) ?? 0)) return;
@@ -283,19 +314,20 @@ export class Stores {
   }
 
   /** Call this when a server has applied or restored everything through `index`. */
-  observeTables(id: NodeId, index: LogIndex, machine: ObservedMachine): void {
+  observeTables({ id, database }: SimulatedServer, index: LogIndex, { layers }: ObservedMachine): void {
     const { states, wrongReducer } = this;
     const last = this.#applied.findLast((each) => each <= index) ?? 0;
-    const stored = (machine.layers.inner as ListsMachine).stored();
+    const stored = (layers.inner as ListsMachine).stored();
     const right = states.stateAt(stored.index);
     wrongReducer?.observeState(id, stored.state, right);
     if (wrongReducer !== null && stored.state.removals.bob !== right.removals.bob) return;
     // Until the first action or `initial`, each version has its own option.
     if (stored.index === 0 && this.cluster.plan.hasRollouts === true) return;
     states.isRight(id, stored);
-    const snapshot = machine.peek(index);
-    if (snapshot !== null)
-      states.replicasAreEqual(id, last, snapshot).catch((error: unknown) => this.cluster.fail(error));
+    if (database instanceof ServerDatabase && database.files.reached > index) return;
+    // What a member in memory would save after this entry.
+    const snapshot = this.#onDisk.get(layers.inner)?.peek(layers.sessions) ?? layers.sessions.snapshot();
+    states.replicasAreEqual(id, last, snapshot).catch((error: unknown) => this.cluster.fail(error));
   }
 
   #injectLater(gapMs: number): void {

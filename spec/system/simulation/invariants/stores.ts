@@ -1,10 +1,12 @@
-import { concatBytes } from "../../base/chunks.js";
-import type { LockProof } from "../../store/coordination/claim.js";
-import type { LogIndex, NodeId } from "../../core/entry.js";
-import type { StateChange } from "../../store/reducer/changes.js";
-import { must } from "../invariants.js";
-import type { SimulatedCluster } from "../simulated-cluster.js";
-import type { TaggedCommand } from "../simulation/machines.js";
+import { concatBytes } from "../../../../lib/base/chunks.js";
+import type { LockProof } from "../../../../lib/store/coordination/claim.js";
+import type { LogIndex, NodeId } from "../../../../lib/core/entry.js";
+import type { StateChange } from "../../../../lib/store/reducer/changes.js";
+import { must } from "../../../../lib/testing/invariants.js";
+import type { SimulatedCluster } from "../../../../lib/testing/simulated-cluster.js";
+import type { TaggedCommand } from "../../../../lib/testing/simulation/machines.js";
+import { isSameBytes } from "../../../../lib/testing/invariants/agreed-log.js";
+import { textOf } from "../../../../lib/testing/invariants/clients.js";
 import {
   type Counted,
   type Counts,
@@ -15,9 +17,7 @@ import {
   type User,
   USERS,
   viewOf,
-} from "../simulation/stores/lists.js";
-import { isSameBytes } from "./agreed-log.js";
-import { textOf } from "./clients.js";
+} from "../stores/lists.js";
 import type { LockInvariants } from "./locks.js";
 
 /** An action and all calls of `dispatch` with it. Only an action with a key has several. */
@@ -58,6 +58,7 @@ export class StoreInvariants {
     private readonly cluster: SimulatedCluster,
     private readonly locks: LockInvariants,
     initial: Lists,
+    private readonly hasWrongReducer: boolean,
   ) {
     this.state = initial;
     this.#noteState(0);
@@ -216,7 +217,7 @@ export class StoreInvariants {
   /** What `seen` should be. */
   #shown(state: Lists, seen: Lists, version: number | null): Lists {
     const shape = version ?? seen.shape;
-    let shown = this.cluster.plan.hasWrongReducer === true ? { ...state, removals: seen.removals } : state;
+    let shown = this.hasWrongReducer ? { ...state, removals: seen.removals } : state;
     while (shown.shape < shape) shown = migrated(shown, shown.shape + 1);
     return shown;
   }

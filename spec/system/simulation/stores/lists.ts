@@ -1,8 +1,8 @@
 /** The reducer of the `store` workload. It changes objects and arrays in many ways, so that views get many kinds of patches. */
-import type { ReducerContext } from "../../../store/context.js";
-import { type Reduced, storeMachine } from "../../../store/reducer/replicated-machine.js";
-import type { SimulatedMachine, TaggedCommand } from "../machines.js";
-import type { Dice } from "../plan.js";
+import type { ReducerContext } from "../../../../lib/store/context.js";
+import { type Reduced, storeMachine } from "../../../../lib/store/reducer/replicated-machine.js";
+import type { SimulatedMachine, TaggedCommand } from "../../../../lib/testing/simulation/machines.js";
+import type { Dice } from "../../../../lib/testing/simulation/plan.js";
 
 export const USERS = ["ann", "bob"] as const;
 export type User = (typeof USERS)[number];

@@ -1,9 +1,9 @@
-import type { NodeId } from "../../core/entry.js";
-import type { Transition } from "../../store/transitions.js";
-import { must } from "../invariants.js";
-import type { SimulatedCluster } from "../simulated-cluster.js";
-import type { Lists } from "../simulation/stores/lists.js";
-import { textOf } from "./clients.js";
+import type { NodeId } from "../../../../lib/core/entry.js";
+import type { Transition } from "../../../../lib/store/transitions.js";
+import { must } from "../../../../lib/testing/invariants.js";
+import type { SimulatedCluster } from "../../../../lib/testing/simulated-cluster.js";
+import { textOf } from "../../../../lib/testing/invariants/clients.js";
+import type { Lists } from "../stores/lists.js";
 
 const ALIKE = "transitions are alike on all members";
 const CHAIN = "each transition begins where the previous one has ended";
@@ -15,7 +15,10 @@ export class TransitionInvariants {
   /** The place that follows each place. */
   readonly #next = new Map<string, string>();
 
-  constructor(private readonly cluster: SimulatedCluster) {}
+  constructor(
+    private readonly cluster: SimulatedCluster,
+    private readonly hasWrongReducer: boolean,
+  ) {}
 
   /** Returns the function that takes the transitions of one store. */
   checkerOf(id: NodeId): (transition: Transition<Lists>) => void {
@@ -58,7 +61,7 @@ export class TransitionInvariants {
 
   /** Leaves out the padding, which is large, and what a wrong reducer gets wrong. */
   #textOf({ before, after, ...others }: Transition<Lists>): string {
-    const ignored = { padding: 0, ...(this.cluster.plan.hasWrongReducer === true && { removals: 0 }) };
+    const ignored = { padding: 0, ...(this.hasWrongReducer && { removals: 0 }) };
     return textOf({ ...others, before: { ...before, ...ignored }, after: { ...after, ...ignored } });
   }
 }

@@ -1,10 +1,10 @@
-import { concatBytes } from "../../base/chunks.js";
-import { type Comparable, comparableOf } from "../../base/comparable.js";
-import type { DiskMachine } from "../../base/disk-machine.js";
-import type { Committed, StateMachine } from "../../base/ports.js";
-import type { LogIndex } from "../../core/entry.js";
-import { decodeMark } from "../../node/engine/databases/mark.js";
-import { must } from "../invariants.js";
+import { concatBytes } from "../../../lib/base/chunks.js";
+import { type Comparable, comparableOf } from "../../../lib/base/comparable.js";
+import type { DiskMachine } from "../../../lib/base/disk-machine.js";
+import type { Committed, StateMachine } from "../../../lib/base/ports.js";
+import type { LogIndex } from "../../../lib/core/entry.js";
+import { decodeMark } from "../../../lib/node/engine/databases/mark.js";
+import { must } from "../../../lib/testing/invariants.js";
 
 export type Transaction<C> =
   | { readonly type: "apply"; readonly mark: string; readonly batch: readonly Committed<C>[] }

@@ -1,8 +1,8 @@
 import { isDeepStrictEqual } from "node:util";
-import type { LogIndex } from "../../core/entry.js";
-import type { PipedTransition } from "../../store/pipes/piped-transition.js";
-import { must } from "../invariants.js";
-import { textOf } from "./clients.js";
+import type { LogIndex } from "../../../../lib/core/entry.js";
+import type { PipedTransition } from "../../../../lib/store/pipes/piped-transition.js";
+import { must } from "../../../../lib/testing/invariants.js";
+import { textOf } from "../../../../lib/testing/invariants/clients.js";
 
 /** A transition with all the fields that a pipe must deliver. It must not come from the journal. */
 export interface ExpectedValue {

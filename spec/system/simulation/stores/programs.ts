@@ -1,11 +1,11 @@
-import type { Committed } from "../../../base/ports.js";
-import type { NodeId } from "../../../core/entry.js";
-import type { ReducerContext } from "../../../store/context.js";
-import type { Migration } from "../../../store/reducer/migrations.js";
-import { type Evolving, storeMachine } from "../../../store/reducer/replicated-machine.js";
-import type { SimulatedCluster } from "../../simulated-cluster.js";
-import type { TaggedCommand, TaggedMachine } from "../machines.js";
-import { Dice } from "../plan.js";
+import type { Committed } from "../../../../lib/base/ports.js";
+import type { NodeId } from "../../../../lib/core/entry.js";
+import type { ReducerContext } from "../../../../lib/store/context.js";
+import type { Migration } from "../../../../lib/store/reducer/migrations.js";
+import { type Evolving, storeMachine } from "../../../../lib/store/reducer/replicated-machine.js";
+import type { SimulatedCluster } from "../../../../lib/testing/simulated-cluster.js";
+import type { TaggedCommand, TaggedMachine } from "../../../../lib/testing/simulation/machines.js";
+import { Dice } from "../../../../lib/testing/simulation/plan.js";
 import {
   type Counts,
   countsOf,
@@ -39,14 +39,15 @@ export class Programs {
 
   constructor(
     private readonly cluster: SimulatedCluster,
-    private readonly stores: Pick<Stores, "states" | "time" | "pipes" | "wrongReducer">,
+    private readonly stores: Pick<Stores, "plan" | "states" | "time" | "pipes" | "wrongReducer">,
   ) {
-    const { seed, plan, servers, maxPayloadBytes } = cluster;
+    const { seed, servers, maxPayloadBytes } = cluster;
+    const { plan } = stores;
     const dice = (this.#dice = new Dice(seed, "programs"));
     const isLarge = dice.chance(0.5) && maxPayloadBytes < Infinity;
-    this.wrongId = plan.hasWrongReducer === true ? dice.pick(servers).id : null;
+    this.wrongId = plan.hasWrongReducer ? dice.pick(servers).id : null;
     this.initial = isLarge ? { ...NO_LISTS, padding: "-".repeat(maxPayloadBytes) } : NO_LISTS;
-    this.#lacksInitial = plan.lacksInitial === true && plan.hasTimers !== true; // an earlier release has no timers
+    this.#lacksInitial = plan.lacksInitial && !plan.hasTimers; // an earlier release has no timers
     this.firstVersion = dice.chance(0.3) && !this.#lacksInitial && this.wrongId === null ? 1 : 0;
   }
 

@@ -1,14 +1,14 @@
-import type { Page } from "../../base/comparable.js";
-import type { Codec, Committed, StateMachine } from "../../base/ports.js";
+import type { Page } from "../../../lib/base/comparable.js";
+import type { Codec, Committed, StateMachine } from "../../../lib/base/ports.js";
+import type { AnyMachine, SimulatedMachine } from "../../../lib/testing/simulation/machines.js";
+import type { Dice } from "../../../lib/testing/simulation/plan.js";
 import {
   type KeyValueExpectation,
   keyValueModel,
   type KeyValueOperation,
   type KeyValueResult,
-} from "../linearizability-models.js";
+} from "./key-value-model.js";
 import { oneChunk } from "./database.js";
-import type { AnyMachine, SimulatedMachine } from "./machines.js";
-import type { Dice } from "./plan.js";
 import { LISTS } from "./stores/lists.js";
 
 /** A command for the `journal` state machine below. */
@@ -98,8 +98,8 @@ const keyValue: SimulatedMachine<Write, KeyValueResult, Get, KeyValueResult> = {
     operation.type === "get" || operation.expect === undefined ? operation.type : `conditional ${operation.type}`,
 };
 
-/** The built-in state machines, used when `SimulationOptions.machine` is not set. */
-export const WORKLOADS = {
+/** The state machine of each workload. */
+export const MACHINES = {
   journal: journal as unknown as AnyMachine,
   "key-value": keyValue as unknown as AnyMachine,
   store: LISTS as unknown as AnyMachine,

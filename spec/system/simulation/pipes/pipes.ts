@@ -1,11 +1,11 @@
 import { defer } from "rxjs";
-import { StoppedError } from "../../../base/errors.js";
-import type { Clock } from "../../../base/ports.js";
-import { BACKLOG_BYTES } from "../../../store/coordination/pipes/commands.js";
-import type { HoldingContext } from "../../../store/jobs/while-holding.js";
-import { type Pipe, pipeTransitions } from "../../../store/pipes/pipe-transitions.js";
-import { type ExpectedValue, type PipedValue, PipeInvariants } from "../../invariants/pipes.js";
-import { Dice } from "../plan.js";
+import { StoppedError } from "../../../../lib/base/errors.js";
+import type { Clock } from "../../../../lib/base/ports.js";
+import { BACKLOG_BYTES } from "../../../../lib/store/coordination/pipes/commands.js";
+import type { HoldingContext } from "../../../../lib/store/jobs/while-holding.js";
+import { type Pipe, pipeTransitions } from "../../../../lib/store/pipes/pipe-transitions.js";
+import { Dice } from "../../../../lib/testing/simulation/plan.js";
+import { type ExpectedValue, type PipedValue, PipeInvariants } from "../invariants/pipes.js";
 import { Receiver, ReceiverFault } from "./receiver.js";
 
 /** What the pipes need of their simulation. */

@@ -1,6 +1,6 @@
-import type { Committed } from "../../../base/ports.js";
-import type { StoreEntry } from "../../../store/reducer/replicated-machine.js";
-import type { TaggedCommand, TaggedMachine } from "../machines.js";
+import type { Committed } from "../../../../lib/base/ports.js";
+import type { StoreEntry } from "../../../../lib/store/reducer/replicated-machine.js";
+import type { TaggedCommand, TaggedMachine } from "../../../../lib/testing/simulation/machines.js";
 import type { ListsMachine } from "./programs.js";
 
 /** The machine of a store whose state is in a database, as that of `openSqlite` is. */

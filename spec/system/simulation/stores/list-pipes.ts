@@ -1,9 +1,9 @@
-import { FatalError, LockLostError, ProposalIndeterminateError } from "../../../base/errors.js";
-import type { LogIndex } from "../../../core/entry.js";
-import type { StoreEntry } from "../../../store/reducer/replicated-machine.js";
-import type { SimulatedCluster } from "../../simulated-cluster.js";
-import { isRefusal } from "../clients.js";
-import type { TaggedCommand } from "../machines.js";
+import { FatalError, LockLostError, ProposalIndeterminateError } from "../../../../lib/base/errors.js";
+import type { LogIndex } from "../../../../lib/core/entry.js";
+import type { StoreEntry } from "../../../../lib/store/reducer/replicated-machine.js";
+import type { SimulatedCluster } from "../../../../lib/testing/simulated-cluster.js";
+import { isRefusal } from "../../../../lib/testing/simulation/clients.js";
+import type { TaggedCommand } from "../../../../lib/testing/simulation/machines.js";
 import { Pipes } from "../pipes/pipes.js";
 import { hasBug, type ListAction, REFUSAL, type Ring } from "./lists.js";
 

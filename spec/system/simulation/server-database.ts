@@ -1,12 +1,13 @@
-import { CHECKPOINT_HEADER } from "../../base/checkpoint.js";
-import type { Clock, StateMachine } from "../../base/ports.js";
-import { decodeMark, encodeMark } from "../../node/engine/databases/mark.js";
-import { onDisk } from "../../node/engine/databases/on-disk.js";
-import { must } from "../invariants.js";
+import { CHECKPOINT_HEADER } from "../../../lib/base/checkpoint.js";
+import type { Clock, StateMachine } from "../../../lib/base/ports.js";
+import { decodeMark, encodeMark } from "../../../lib/node/engine/databases/mark.js";
+import { onDisk } from "../../../lib/node/engine/databases/on-disk.js";
+import { must } from "../../../lib/testing/invariants.js";
+import type { WorkloadDatabase } from "../../../lib/testing/simulation/workload.js";
+import { Dice } from "../../../lib/testing/simulation/plan.js";
+import { wait } from "../../../lib/testing/simulation/process.js";
+import type { SimulatedServer } from "../../../lib/testing/simulation/server.js";
 import { DatabaseMachine, SimulatedDatabase } from "./database.js";
-import { Dice } from "./plan.js";
-import { wait } from "./process.js";
-import type { SimulatedServer } from "./server.js";
 
 type AnyStateMachine<C> = StateMachine<C, unknown, unknown, unknown>;
 
@@ -14,7 +15,7 @@ type AnyStateMachine<C> = StateMachine<C, unknown, unknown, unknown>;
 const MISTAKE_SHARE = 0.15;
 
 /** The database of a simulated server whose state is on disk, and the mistakes that an operator makes with it. */
-export class ServerDatabase {
+export class ServerDatabase implements WorkloadDatabase {
   files = new SimulatedDatabase();
   /** Wrong files that the current run must refuse. The operator then puts the right ones back. */
   #wrong: SimulatedDatabase | null = null;
@@ -24,12 +25,12 @@ export class ServerDatabase {
     this.#dice = new Dice(server.cluster.seed, `database of ${server.id}`);
   }
 
-  get mustRefuse(): boolean {
+  prepare(): boolean {
+    this.#makeMistake();
     return this.#wrong !== null;
   }
 
-  /** Called before each start. */
-  prepare(): void {
+  #makeMistake(): void {
     const { cluster, id, isDamaged } = this.server;
     this.#wrong = null;
     const hasFaults = cluster.plan.faults.length > 0 && !cluster.faults.isOver;
@@ -49,7 +50,7 @@ export class ServerDatabase {
     const { cluster } = this.server;
     // The database of a store syncs without a pause, as SQLite does. So no batch waits after the sessions have judged it.
     const delay = (call?: string): Promise<void> | undefined =>
-      call === "sync" && cluster.plan.workload === "store"
+      call === "sync" && cluster.stores !== null
         ? undefined
         : wait(clock, this.#dice.between(cluster.plan.syncLatencyMs));
     const onMark = (mark: string): void => cluster.guard(() => this.#markIsDurable(mark));
@@ -61,6 +62,10 @@ export class ServerDatabase {
     const surviving = this.#dice.whole(0, files.unsynced);
     this.server.cluster.note(`of ${files.unsynced} unsynced transactions of ${this.server.id} ${surviving} survive`);
     files.crash(surviving);
+  }
+
+  wipe(): void {
+    this.files.transactions.splice(0);
   }
 
   #filesFor(mistake: "older" | "empty" | "foreign" | "ahead"): SimulatedDatabase {

@@ -1,13 +1,13 @@
 import { BehaviorSubject, switchMap, tap } from "rxjs";
-import { AccessError, TimeoutError } from "../../../base/errors.js";
-import { pause } from "../../../base/waits.js";
-import { openRemoteStore, type RemoteSettings } from "../../../remote/client/remote-store.js";
-import type { Link } from "../../../remote/member/protocol.js";
-import { type Rights, rightsOf } from "../../../remote/member/rights.js";
-import type { RemoteStore } from "../../../store/interface.js";
-import { must } from "../../invariants.js";
-import type { SimulatedCluster } from "../../simulated-cluster.js";
-import type { Dice } from "../plan.js";
+import { AccessError, TimeoutError } from "../../../../lib/base/errors.js";
+import { pause } from "../../../../lib/base/waits.js";
+import { openRemoteStore, type RemoteSettings } from "../../../../lib/remote/client/remote-store.js";
+import type { Link } from "../../../../lib/remote/member/protocol.js";
+import { type Rights, rightsOf } from "../../../../lib/remote/member/rights.js";
+import type { RemoteStore } from "../../../../lib/store/interface.js";
+import { must } from "../../../../lib/testing/invariants.js";
+import type { SimulatedCluster } from "../../../../lib/testing/simulated-cluster.js";
+import type { Dice } from "../../../../lib/testing/simulation/plan.js";
 import { type Counted, type Lists, type User, viewOf } from "./lists.js";
 import type { Stores } from "./stores.js";
 

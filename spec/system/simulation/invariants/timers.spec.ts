@@ -1,7 +1,10 @@
-import { TIME_FORMAT } from "../../../lib/base/formats.js";
-import { InvariantViolation, planOf, SimulatedCluster } from "../../../lib/testing/index.js";
-import { TimerInvariants } from "../../../lib/testing/invariants/timers.js";
-import type { Ring } from "../../../lib/testing/simulation/stores/lists.js";
+import { TIME_FORMAT } from "../../../../lib/base/formats.js";
+import { InvariantViolation } from "../../../../lib/testing/invariants.js";
+import { planOf } from "../../../../lib/testing/simulation/plan.js";
+import { SimulatedCluster } from "../../../../lib/testing/simulated-cluster.js";
+import { MACHINES } from "../machines.js";
+import type { Ring } from "../stores/lists.js";
+import { TimerInvariants } from "./timers.js";
 
 const [SESSION, LAST_USE, ENDED] = [1, 2, 0];
 const TIMER = { name: "will", when: "gone", repeats: 0 } as const;
@@ -31,7 +34,7 @@ describe("the invariants of wills", () => {
   }
 
   beforeEach(() => {
-    cluster = new SimulatedCluster({ seed: 1, nodes: 1, plan: planOf(1) }); // it never starts
+    cluster = new SimulatedCluster({ seed: 1, nodes: 1, plan: planOf(1), machine: MACHINES.store }); // it never starts
     timers = new TimerInvariants(cluster, null, true);
     const action = { id: WILL.setBy, command: { timer: TIMER } };
     timers.applied(LAST_USE, { type: "command", session: SESSION } as never, APPLIED, action);

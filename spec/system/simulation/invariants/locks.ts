@@ -1,13 +1,13 @@
-import { COORDINATION_CLEANUP_FORMAT } from "../../base/formats.js";
-import type { Clock } from "../../base/ports.js";
-import type { ClaimState, LockProof } from "../../store/coordination/claim.js";
-import type { LockStep } from "../../store/coordination/lock-table.js";
-import type { HeldLock } from "../../store/coordination/lock.js";
-import type { CoordinationCommand } from "../../store/coordination/tables.js";
-import type { LogIndex } from "../../core/entry.js";
-import { must } from "../invariants.js";
-import type { SimulatedCluster } from "../simulated-cluster.js";
-import { FAIR_CLOCK_RATES } from "../simulation/plan.js";
+import { COORDINATION_CLEANUP_FORMAT } from "../../../../lib/base/formats.js";
+import type { Clock } from "../../../../lib/base/ports.js";
+import type { ClaimState, LockProof } from "../../../../lib/store/coordination/claim.js";
+import type { LockStep } from "../../../../lib/store/coordination/lock-table.js";
+import type { HeldLock } from "../../../../lib/store/coordination/lock.js";
+import type { CoordinationCommand } from "../../../../lib/store/coordination/tables.js";
+import type { LogIndex } from "../../../../lib/core/entry.js";
+import { must } from "../../../../lib/testing/invariants.js";
+import type { SimulatedCluster } from "../../../../lib/testing/simulated-cluster.js";
+import { FAIR_CLOCK_RATES } from "../../../../lib/testing/simulation/plan.js";
 
 /** The process in which a lock is held. */
 export interface LockHost {

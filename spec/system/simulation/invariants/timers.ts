@@ -1,13 +1,13 @@
-import { isStamped } from "../../store/coordination/stamps.js";
-import { nextRetry, type Retry } from "../../store/coordination/timer-table.js";
-import type { LogIndex, NodeId } from "../../core/entry.js";
-import type { LoggedCommand, LoggedResult } from "../../store/sessions/session-command.js";
-import { must } from "../invariants.js";
-import type { SimulatedCluster } from "../simulated-cluster.js";
-import type { TaggedCommand } from "../simulation/machines.js";
-import { hasBug, type ListAction, REFUSAL, type Ring } from "../simulation/stores/lists.js";
-import { textOf } from "./clients.js";
-import { FAIR_CLOCK_RATES } from "../simulation/plan.js";
+import { isStamped } from "../../../../lib/store/coordination/stamps.js";
+import { nextRetry, type Retry } from "../../../../lib/store/coordination/timer-table.js";
+import type { LogIndex, NodeId } from "../../../../lib/core/entry.js";
+import type { LoggedCommand, LoggedResult } from "../../../../lib/store/sessions/session-command.js";
+import { must } from "../../../../lib/testing/invariants.js";
+import type { SimulatedCluster } from "../../../../lib/testing/simulated-cluster.js";
+import type { TaggedCommand } from "../../../../lib/testing/simulation/machines.js";
+import { textOf } from "../../../../lib/testing/invariants/clients.js";
+import { FAIR_CLOCK_RATES } from "../../../../lib/testing/simulation/plan.js";
+import { hasBug, type ListAction, REFUSAL, type Ring } from "../stores/lists.js";
 
 /** What a server's reducer has got for one entry. */
 export interface Reduction {
