@@ -4,7 +4,7 @@ import type { DiskMachine } from "../base/disk-machine.js";
 import { messageOf, StoppedError, StorageError } from "../base/errors.js";
 import type { Clock, Committed } from "../base/ports.js";
 import { isPipeCommand } from "../store/coordination/pipes/commands.js";
-import type { LogIndex } from "../core/entry.js";
+import type { LogId, LogIndex } from "../core/entry.js";
 import { invariant, InvariantError } from "../core/invariant.js";
 import type { OwnDatabase } from "../node/engine/databases/own-database.js";
 import { REJOIN } from "../node/engine/databases/start.js";
@@ -12,6 +12,7 @@ import { BugWarnings } from "../store/bug-warnings.js";
 import type { Shown } from "../store/reducer/shown-state.js";
 import { RecentExceptions } from "../store/recent-exceptions.js";
 import type { Reduced, StoreEntry } from "../store/reducer/replicated-machine.js";
+import type { Basis } from "../store/sessions/basis.js";
 import { TransitionFeed } from "../store/transition-feed.js";
 import { idOf } from "../store/transitions.js";
 import { isDamage } from "./file/damage.js";
@@ -51,8 +52,16 @@ interface MachineParts {
   readonly directory: string;
   readonly program: MemberProgram;
   readonly clock: Pick<Clock, "now" | "wallTime" | "schedule" | "yield">;
-  /** What the member knows of its cluster. No applied entry may depend on it. */
-  readonly cluster?: { now(): number; equalIndex(): LogIndex };
+}
+
+/** What the machine needs of its `DatabaseMember`. No applied entry may depend on it. */
+export interface MachineMember {
+  readonly now: number;
+  /** See `Comparer.equalIndex`. */
+  readonly equalIndex: LogIndex;
+  /** What the idempotency keys take in a checkpoint. */
+  readonly keyBytes: number;
+  noteBasis(basis: Basis, wasStale: boolean, entry: LogId): void;
 }
 
 interface Opened extends Connected {
@@ -113,8 +122,8 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
   logsEffects = false;
   /** Null if the program's migrations continue the logged ones. */
   conflict: Conflict | null = null;
-  /** What the idempotency keys take in a checkpoint. */
-  keyBytes = (): number => 0;
+  /** Null until the machine has a node. */
+  member: MachineMember | null = null;
   private storedDoubt: LogIndex | null = null;
   private place: Opened | null = null;
 
@@ -165,7 +174,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
   /** `OwnTables.doubtedAt`, until a comparison has found all members equal after that entry. */
   get doubtedAt(): LogIndex | null {
     const { storedDoubt } = this;
-    return storedDoubt !== null && storedDoubt > (this.parts.cluster?.equalIndex() ?? 0) ? storedDoubt : null;
+    return storedDoubt !== null && storedDoubt > (this.member?.equalIndex ?? 0) ? storedDoubt : null;
   }
 
   /** Why the cluster has refused this member's text of the next migration; null if it has not. */
@@ -285,7 +294,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
 
   /** Runs a query that nobody follows. */
   answerOnce<T>(query: () => T): T {
-    return this.access.once(this.parts.cluster?.now() ?? this.parts.clock.wallTime(), query);
+    return this.access.once(this.member?.now ?? this.parts.clock.wallTime(), query);
   }
 
   comparable(from?: unknown): Page {
@@ -388,7 +397,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
       clock: this.parts.clock,
       rules: () => this.rules,
       reservedForPipes: () => this.journaling.reservedBytes,
-      keyBytes: () => this.keyBytes(),
+      keyBytes: () => this.member?.keyBytes ?? 0,
       commit: () => this.commit(),
       reopen: () => this.reopen(),
       onShrunk: () => this.reattach(),

@@ -5,7 +5,7 @@ import { warn, type Warn } from "../base/warning.js";
 import type { LogIndex } from "../core/entry.js";
 import { hasMinFormat } from "../core/versions.js";
 import { warnerOf } from "../events/warnings.js";
-import type { Host } from "../store/sessions/hosting.js";
+import type { Host } from "../store/kind.js";
 import type { Divergence } from "./applying/apply.js";
 import type { MemberProgram } from "./base/program.js";
 import type { LoggedMigration } from "./file/own-tables.js";
@@ -32,9 +32,9 @@ export class MemberReports {
     private readonly lifetime: Subscription,
   ) {
     const { host, machine } = parts;
-    this.warn = warnerOf(host.internals.stream);
-    machine.bugs.stream = host.internals.stream;
-    machine.slow.reportTo(host.internals, this.warn);
+    this.warn = warnerOf(host.stream);
+    machine.bugs.stream = host.stream;
+    machine.slow.reportTo(host, this.warn);
     lifetime.add(machine.warnings.subscribe(({ code, message }) => this.warnOnce(code, message)));
     lifetime.add(machine.alerts.subscribe(({ code, message }) => this.warn(code, `${host.node.id}: ${message}`)));
     lifetime.add(machine.migrations.subscribe((logged) => this.warnOfEdits(logged)));
@@ -76,7 +76,7 @@ export class MemberReports {
   }
 
   private reportMigration({ version, index, refusal }: LoggedMigration & { readonly index: LogIndex }): void {
-    const { comparer } = this.parts.host.node;
+    const { comparer } = this.parts.host;
     if (!comparer.isRunning) return; // a replay
     if (refusal === null) return comparer.report({ type: "StateMigrated", version, index });
     const message = refusalOf(version, refusal);
@@ -85,19 +85,19 @@ export class MemberReports {
   }
 
   private reportDamage(problem: string | null): void {
-    const { node } = this.parts.host;
-    node.comparer.noteDamage(problem !== null);
+    const { node, comparer } = this.parts.host;
+    comparer.noteDamage(problem !== null);
     this.setProblem("databaseDamaged", problem !== null);
     if (problem !== null) this.warn("RXRAFT_DATABASE_DAMAGED", `${node.id}: ${problem}`);
   }
 
   private reportDivergence(divergence: Divergence): void {
     const { index } = divergence;
-    this.parts.host.node.comparer.report({ type: "TransactionDiverged", index, message: this.describe(divergence) });
+    this.parts.host.comparer.report({ type: "TransactionDiverged", index, message: this.describe(divergence) });
   }
 
   private async compareAfter(divergence: Divergence): Promise<void> {
-    const { compareNow, clock } = this.parts.host.internals;
+    const { compareNow, clock } = this.parts.host;
     warn("RXRAFT_STATES_DIFFER", this.describe(divergence));
     // The verdict comes as an event. Without a leader, the next one compares by itself.
     await compareNow?.(limitsOf("compare", {}, COMPARE_MS, clock)).catch(() => undefined);
@@ -111,7 +111,7 @@ export class MemberReports {
 
   private reportFailedMigration(hasFailedTrial: boolean): void {
     const { host, machine } = this.parts;
-    const { problems } = host.internals;
+    const { problems } = host;
     if (machine.conflict === null && machine.refusal === null && !hasFailedTrial) problems.clear("migrationFailed");
     else problems.raise("migrationFailed", { version: String(machine.conflict?.version ?? machine.version + 1) });
   }
@@ -119,14 +119,14 @@ export class MemberReports {
   /** As long as the cluster lacks its format, the engine lists this problem. */
   private reportChangeover(): void {
     const { host, machine } = this.parts;
-    const { problems, stream } = host.internals;
+    const { problems, stream } = host;
     const cause = delayOfChangeover(host, machine) ?? obstacleToChangeover(machine);
     if (cause === null || !hasMinFormat(stream.fold.current.membership.committed)) problems.clear("upgradeBlocked");
     else problems.raise("upgradeBlocked", { cause });
   }
 
   private setProblem(code: "schemaStopsWrites" | "databaseDamaged", exists: boolean): void {
-    const { problems } = this.parts.host.internals;
+    const { problems } = this.parts.host;
     if (exists) problems.raise(code);
     else problems.clear(code);
   }

@@ -13,32 +13,20 @@ import {
 import { inSubscriberContext } from "../base/context-operators.js";
 import { type Applied, type CallOptions, READ_OPTIONS, type ReadOptions } from "../base/call.js";
 import { ConfigError } from "../base/errors.js";
-import { type Limits, limitsOf } from "../base/limits.js";
+import { limitsOf } from "../base/limits.js";
 import { guarded } from "../events/guard.js";
-import type { NodeInternals } from "../events/internals.js";
+import type { Connected, StoreSettings } from "../store/connect.js";
 import type { Dispatched, DispatchOptions } from "../store/interface.js";
 import type { NoQueries } from "../store/queries/interface.js";
 import { shortRefusal } from "../store/sessions/refusals.js";
 import { iterable } from "../events/iteration.js";
-import {
-  type ActionsOptions,
-  type CommittedAction,
-  ReplicatedStore,
-  type ReplicatedStoreParts,
-} from "../store/store.js";
+import { type ActionsOptions, type CommittedAction, ReplicatedStore } from "../store/store.js";
 import type { UserOptions } from "../store/user-option.js";
 import { isKind } from "./entries/effects.js";
 import { newCallOf } from "./entries/calls.js";
 import type { PlainSql, StoreCalls } from "./base/plain-sql.js";
-import type {
-  ActionOf,
-  AnyTransactions,
-  ArgumentsOf,
-  DatabaseTransactions,
-  MemberProgram,
-  Sql,
-  SqliteState,
-} from "./base/program.js";
+import type { SqliteMember } from "./kind.js";
+import type { ActionOf, AnyTransactions, ArgumentsOf, DatabaseTransactions, Sql, SqliteState } from "./base/program.js";
 import { asTransactionRefused } from "./base/refusal.js";
 import { actionIn } from "./entries/transitions.js";
 
@@ -64,23 +52,6 @@ export type DatabaseStore<T extends AnyTransactions = DatabaseTransactions, Q = 
     readonly "~results"?: { readonly [Name in keyof T]: ReturnType<T[Name]> };
   };
 
-/** What the store needs of the database. */
-interface SqliteParts {
-  readonly program: MemberProgram;
-  readonly machine: { readonly sql: Sql; readonly isOpen: boolean; readonly current: Observable<unknown> };
-  readonly member: {
-    readonly isWaiting: boolean;
-    readonly changes: Observable<void>;
-    check(): void;
-    needsMigration(error: unknown): boolean;
-    whenMigrated(limits: Limits): Promise<void>;
-    migrate(version: number, limits: Limits): Promise<void>;
-  };
-  readonly internals: Pick<NodeInternals, "clock" | "stream" | "failures">;
-  readonly requestTimeoutMs: number;
-  readonly plainSqlOf: (store: StoreCalls) => PlainSql;
-}
-
 /**
  * A SQLite database as a store. An action is the name of a transaction and its arguments, and `state` has only the
  * version of the schema. Everything in rxraft that takes a store or a node takes it too.
@@ -93,14 +64,17 @@ export class SqliteStore<T extends AnyTransactions = DatabaseTransactions, Q = N
 > {
   /** @internal */
   readonly plainSql: PlainSql;
+  private readonly sqlite: SqliteMember<ActionOf<T>>;
 
   /** @internal */
   constructor(
-    parts: ReplicatedStoreParts<SqliteState, ActionOf<T>>,
-    private readonly sqlite: SqliteParts,
+    connected: Connected<SqliteState, ActionOf<T>, SqliteMember<ActionOf<T>>>,
+    settings: StoreSettings<SqliteState>,
+    plainSqlOf: (store: StoreCalls) => PlainSql,
   ) {
-    super({ ...parts, refuser: "store" });
-    this.plainSql = sqlite.plainSqlOf({
+    super(connected, settings);
+    this.sqlite = connected.member;
+    this.plainSql = plainSqlOf({
       read: (query, options) => this.read(query, options),
       dispatch: (batch, options) => super.dispatch(batch as never, options),
     });
@@ -134,28 +108,28 @@ export class SqliteStore<T extends AnyTransactions = DatabaseTransactions, Q = N
   override read(options?: ReadOptions): Promise<SqliteState>;
   override async read(first?: ((sql: Sql) => unknown) | ReadOptions, second?: ReadOptions): Promise<unknown> {
     const [query, given = {}] = typeof first === "function" ? [first, second] : [undefined, first];
-    const { member, machine, internals, requestTimeoutMs } = this.sqlite;
-    const { clock } = internals;
+    const { database, machine } = this.sqlite;
+    const { clock, limits: ofNode } = this.node.internals;
     const checked = (sql: Sql): unknown => {
-      member.check();
+      database.check();
       return query === undefined ? this.state.value : query(sql);
     };
     // Every query begins with a read, so it waits here.
-    if (!member.isWaiting || !machine.isOpen) return this.node.read(checked as never, given);
-    const limits = limitsOf("read", given, requestTimeoutMs, clock, READ_OPTIONS);
-    await member.whenMigrated(limits);
+    if (!database.isWaiting || !machine.isOpen) return this.node.read(checked as never, given);
+    const limits = limitsOf("read", given, ofNode.requestTimeoutMs, clock, READ_OPTIONS);
+    await database.whenMigrated(limits);
     return this.node.read(checked as never, { ...given, timeoutMs: Math.max(1, limits.deadline - clock.now()) });
   }
 
   /** Emits the answer of this member's database, and again whenever it changes. Is guarded and ends like `state`. */
   live<A>(query: (sql: Sql) => A): Observable<A> {
-    const answers = merge(this.sqlite.machine.current, this.sqlite.member.changes).pipe(
+    const answers = merge(this.sqlite.machine.current, this.sqlite.database.changes).pipe(
       inSubscriberContext,
       concatMap(() => this.answerNow(query)),
       distinctUntilChanged<A>(isDeepStrictEqual),
       takeUntil(this.state.pipe(ignoreElements(), endWith(null))),
     );
-    return guarded(answers, this.sqlite.internals.failures);
+    return guarded(answers, this.node.internals.failures);
   }
 
   /**
@@ -167,8 +141,8 @@ export class SqliteStore<T extends AnyTransactions = DatabaseTransactions, Q = N
     const { length } = this.sqlite.program.migrations;
     if (!Number.isInteger(version) || version < 0 || version > length)
       throw new ConfigError([{ option: "version", value: version, allowed: `a whole number from 0 to ${length}` }]);
-    await this.sqlite.member
-      .migrate(version, limitsOf("upgrade", options, Infinity, this.sqlite.internals.clock))
+    await this.sqlite.database
+      .migrate(version, limitsOf("upgrade", options, Infinity, this.node.internals.clock))
       .catch(asTransactionRefused);
   }
 
@@ -183,13 +157,13 @@ export class SqliteStore<T extends AnyTransactions = DatabaseTransactions, Q = N
 
   /** Returns no answer before the migrations. */
   private answerNow<A>(query: (sql: Sql) => A): A[] {
-    const { machine, member } = this.sqlite;
-    if (!machine.isOpen || member.isWaiting) return [];
-    member.check();
+    const { machine, database } = this.sqlite;
+    if (!machine.isOpen || database.isWaiting) return [];
+    database.check();
     try {
       return [query(machine.sql)];
     } catch (error) {
-      if (member.needsMigration(error)) return [];
+      if (database.needsMigration(error)) return [];
       throw error;
     }
   }

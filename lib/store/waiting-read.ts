@@ -12,8 +12,7 @@ interface WaitingReadSettings extends Pick<NodeLimits, "requestTimeoutMs" | "max
 }
 
 /**
- * Returns the `read` of a store's node, which waits and tries again if the node's plain read finds no leader. It does
- * not touch `node` before the first read.
+ * Returns the `read` of a store's node, which waits and tries again if the node's plain read finds no leader.
  */
 export function waitingRead<S>(
   node: RetriedNode,

@@ -131,8 +131,11 @@ describe("the exception of a reducer", () => {
     const machine = storeMachine(TICKETS);
     const batch = Array.from({ length: 1_500 }, (_, at) => ({ index: at + 1, term: 1, command: 101 }));
     const [outcome] = await machine.apply(batch);
-    expect([outcome, machine.exceptions.size]).toStrictEqual([{ ok: false, message: "no tickets are left" }, 1_500]);
+    expect([outcome, machine.held.exceptions.size]).toStrictEqual([
+      { ok: false, message: "no tickets are left" },
+      1_500,
+    ]);
     await machine.apply([{ index: 1_501, term: 1, command: 1 }]);
-    expect([machine.exceptions.size, machine.exceptions.has(1_500)]).toEqual([1_000, true]);
+    expect([machine.held.exceptions.size, machine.held.exceptions.has(1_500)]).toEqual([1_000, true]);
   });
 });

@@ -149,7 +149,13 @@ export class Comparer implements Inspector {
     return this.context.resolved.compare !== null && this.context.fold.current.applied.index > this.checkedAt;
   }
 
-  employ(migrator: Migrator): void {
+  /** The entry through which all members were last found equal; Infinity if this node compares nothing. */
+  get equalIndex(): LogIndex {
+    const { resolved, fold } = this.context;
+    return resolved.compare === null ? Infinity : (fold.current.comparison?.equalIndex ?? 0);
+  }
+
+  setMigrator(migrator: Migrator): void {
     this.context.migrator = migrator;
   }
 

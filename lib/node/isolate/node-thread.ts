@@ -2,8 +2,7 @@ import { resolve as resolvePath } from "node:path";
 import { MessageChannel, type MessagePort, Worker } from "node:worker_threads";
 import { realClock } from "../../base/real-clock.js";
 import { type NodeOptions, resolveOptions } from "../engine/options.js";
-import type { FrontOptions } from "../node.js";
-import type { RaftNode } from "../raft-node.js";
+import type { FrontOptions, Node } from "../node.js";
 import { FileStorage } from "../storage/file.js";
 import { TcpTransport } from "../transport/tcp.js";
 import { readSecret, type SecretSource } from "../transport/tcp/secret.js";
@@ -43,7 +42,7 @@ export interface WorkerData extends WorkerSetup {
  */
 export function createIsolatedNode<C, R, Q = never, A = never>(
   options: IsolatedNodeOptions<C, R, Q, A>,
-): RaftNode<C, R, Q, A> {
+): Node<C, R, Q, A> {
   const { listen, secret, tls, peers, hasPlainMachine } = options;
   const dataDir = resolvePath(options.dataDir);
   // These adapters are never opened. They check their options here, and say how long a message may be.

@@ -1,8 +1,17 @@
+import { join } from "node:path";
+import { defaultCommandCodec } from "../../base/codec/index.js";
+import type { Codec } from "../../base/ports.js";
+import { userPath } from "../../node/storage/user-path.js";
+import { loadDriver } from "../../sqlite/base/driver.js";
+import type { ActionOf, DatabaseTransactions } from "../../sqlite/base/program.js";
+import { databaseKind } from "../../sqlite/kind.js";
+import { SqliteMachine } from "../../sqlite/machine.js";
+import { PlainSqlRunner } from "../../sqlite/plain/runner.js";
+import { type DatabaseStore, SqliteStore } from "../../sqlite/store.js";
 import type { NoQueries } from "../../store/queries/interface.js";
-import { openMember } from "./assemble.js";
+import type { SessionCommand } from "../../store/sessions/session-command.js";
+import { clockOf, startStore } from "../open.js";
 import { checkOptions, type DatabaseOptions } from "./options.js";
-import type { DatabaseTransactions } from "../../sqlite/base/program.js";
-import type { DatabaseStore } from "../../sqlite/store.js";
 
 /**
  * Creates and starts one member of a replicated SQLite database. A transaction runs on the member that is called, and
@@ -36,6 +45,13 @@ export async function openDatabaseIn<T extends DatabaseTransactions<Orm>, Q, Orm
   checkOptions(options);
   const { migrations, transactions = {}, orm, timerMigrations = {}, pureQueries = false } = options;
   const program = { migrations: [...migrations], transactions, orm, timerMigrations, pureQueries };
-  const store = await openMember(options, program, directory);
-  return store as unknown as DatabaseStore<T, Q>;
+  directory ??= join(userPath("dataDir", options.node.dataDir), "state");
+  const machine = new SqliteMachine({ driver: loadDriver(), directory, program, clock: clockOf(options.node) });
+  const { commandCodec = defaultCommandCodec() } = options.node;
+  const kind = databaseKind<ActionOf<T>>(machine, program, commandCodec as Codec<SessionCommand<ActionOf<T>>>);
+  const [connected, settings] = await startStore(kind, options);
+  const { clock } = connected.node.internals;
+  const parts = { machine, member: connected.member.database, clock, requestTimeoutMs: settings.requestTimeoutMs };
+  const store = new SqliteStore<T, Q>(connected, settings, (calls) => new PlainSqlRunner({ ...parts, store: calls }));
+  return store as DatabaseStore<T, Q>;
 }

@@ -131,8 +131,8 @@ export type TracedNode<C, R> = Pick<RaftNode<C, R>, "id" | "events" | "metrics" 
  *     rxraft.replicate       ├──────────┤          on the leader, until the commit; only if forwarded
  * ```
  *
- * Tracing works by replacing `node.propose` with a wrapper; untraced nodes have no overhead. When a session retries a
- * command, each attempt gets its own span. Spans never contain commands.
+ * Untraced nodes have no overhead. When a session retries a command, each attempt gets its own span. Spans never
+ * contain commands.
  *
  * @returns a subscription that ends the tracing when you unsubscribe.
  * @throws {ConfigError} if an option is unknown, or if the node is traced already.
@@ -143,15 +143,14 @@ export function traceProposals<C, R>(
 ): Subscription {
   const node = nodeOf(source, "propose", "internals");
   refuseUnknownOptions(options, ["tracerProvider", "attributes"]);
-  if (IS_TRACED in node.propose)
+  const { internals } = node;
+  if (internals.tracer !== null)
     throw new ConfigError([{ option: "node", value: node.id, allowed: "a node that is not traced yet" }]);
   const provider = options.tracerProvider ?? trace;
   refuseWithout("getTracer", "tracerProvider", provider, "a TracerProvider of OpenTelemetry");
   const tracer = provider.getTracer("rxraft");
   const attributes = { ...options.attributes, "rxraft.node.id": node.id };
-  const untraced = node.propose;
-  const propose = untraced.bind(node);
-  const traced: typeof propose = async (command, call = {}) => {
+  internals.tracer = async (command, call, propose) => {
     if (call.traceparent === null) return propose(command, call);
     const { leaderId } = node.metrics.value;
     const span = tracer.startSpan("rxraft.propose", {
@@ -169,17 +168,14 @@ export function traceProposals<C, R>(
       span.end();
     }
   };
-  node.propose = Object.assign(traced, { [IS_TRACED]: true });
   const spans = new LeaderSpans(tracer, attributes);
   const subscription = new Subscription(() => {
-    node.propose = untraced;
+    internals.tracer = null;
     spans.close();
   });
   subscription.add(node.events.subscribe({ next: (event) => spans.follow(event), error: () => spans.close() }));
   return subscription;
 }
-
-const IS_TRACED = Symbol.for("rxraft.isTraced");
 
 /**
  * A span stays open until its entry is committed. To limit memory use, at most this many spans are open at once. Any

@@ -4,7 +4,7 @@ import { membersOf } from "../../core/configuration.js";
 import { isRestoredIndex } from "../../core/restored.js";
 import { describeAwaited } from "../../events/problems/state-rules.js";
 import { NO_HEAD } from "../../store/sessions/basis.js";
-import type { Host } from "../../store/sessions/hosting.js";
+import type { Host } from "../../store/kind.js";
 import type { SqliteMachine } from "../machine.js";
 import type { Changeover } from "../entries/effects.js";
 
@@ -26,7 +26,7 @@ export function obstacleToChangeover(machine: SqliteMachine): string | null {
 /** Says which members may still run `openSqlite`, and would fail at the changeover; null if none does. */
 export function delayOfChangeover(host: Host, machine: SqliteMachine): string | null {
   if (machine.logsEffects || machine.version === 0 || !machine.isOpen) return null; // a new database has no such members
-  const { membership, lastLog } = host.internals.stream.fold.current;
+  const { membership, lastLog } = host.stream.fold.current;
   const { voters, nodes } = membership.effective;
   // The members that have yet to join a restored cluster have no data, and may never start.
   const isRestoredAlone = isRestoredIndex(lastLog.index) && voters.length === 1 && voters[0] === host.node.id;

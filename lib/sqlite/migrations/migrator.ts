@@ -9,7 +9,7 @@ import { isRestoredIndex } from "../../core/restored.js";
 import { NO_QUERY } from "../../node/engine/calls/reads.js";
 import { warnerOf } from "../../events/warnings.js";
 import { isRoomier } from "../disk/admission.js";
-import type { Host } from "../../store/sessions/hosting.js";
+import type { Host } from "../../store/kind.js";
 import type { MemberProgram } from "../base/program.js";
 import type { SqliteMachine } from "../machine.js";
 import { delayOfChangeover, obstacleToChangeover, stepToChangeover } from "./changeover.js";
@@ -95,7 +95,7 @@ export class SqliteMigrator {
   }
 
   private get followsRestore(): boolean {
-    const { membership, lastLog } = this.parts.host.internals.stream.fold.current;
+    const { membership, lastLog } = this.parts.host.stream.fold.current;
     const [first, wait] = [this.firstIndex ?? Infinity, membership.effective.identity?.lockWait];
     return wait ? first <= wait.afterIndex : isRestoredIndex(lastLog.index) && !isRestoredIndex(first);
   }
@@ -113,7 +113,7 @@ export class SqliteMigrator {
         const isFinal = judge(error) === "giveUp" && !(error instanceof StorageError);
         // If another member has logged the migration meanwhile, the error says nothing about the next one.
         if (isFinal && machine.pending?.migration === version + 1) this.refuse(version + 1, error);
-        else await pause(pauseMs, host.internals.clock, this.ended.signal);
+        else await pause(pauseMs, host.clock, this.ended.signal);
         pauseMs = judge(error) === "again" ? PAUSE_MS.first : Math.min(2 * pauseMs, PAUSE_MS.max);
       }
     }
@@ -126,10 +126,10 @@ export class SqliteMigrator {
     if (!this.hasWork) return;
     if (!machine.logsEffects) return stepToChangeover(host, machine);
     while (this.awaitsVersions) {
-      await pause(VERSIONS_MS.poll, host.internals.clock, this.ended.signal);
+      await pause(VERSIONS_MS.poll, host.clock, this.ended.signal);
       this.versionsWaitedMs += VERSIONS_MS.poll;
     }
-    const limits = limitsOf("upgrade", {}, STEP_MS, host.internals.clock);
+    const limits = limitsOf("upgrade", {}, STEP_MS, host.clock);
     if (!host.stamps.isKnown) await host.stamps.whenReady(limits);
     requireTrusted();
     let tried: { version: number; timers: number; hazards?: readonly string[]; mustWait?: boolean } = {
@@ -170,7 +170,7 @@ export class SqliteMigrator {
     if (ok !== true) return;
     this.warnOfTimers(version, timers);
     for (const hazard of hazards)
-      warnerOf(this.parts.host.internals.stream)("RXRAFT_SQL_HAZARD", `after migration ${version}, ${hazard}`);
+      warnerOf(this.parts.host.stream)("RXRAFT_SQL_HAZARD", `after migration ${version}, ${hazard}`);
   }
 
   private get awaitsVersions(): boolean {
@@ -183,8 +183,7 @@ export class SqliteMigrator {
     const { node } = this.parts.host;
     this.delayed = version;
     const { delay } = this;
-    if (delay !== null)
-      warnerOf(this.parts.host.internals.stream)("RXRAFT_SQLITE_VERSIONS_DIFFER", `${node.id}: ${delay}`);
+    if (delay !== null) warnerOf(this.parts.host.stream)("RXRAFT_SQLITE_VERSIONS_DIFFER", `${node.id}: ${delay}`);
     this.parts.onChange();
   }
 
@@ -193,7 +192,7 @@ export class SqliteMigrator {
     if (count === 0 || program.timerMigrations?.[version] !== undefined) return;
     if (onlyAdds(program.migrations[version - 1] ?? "")) return;
     const message = `migration ${version} leaves the actions of waiting timers and wills (${count}) as they are, and the new code will get them. To rewrite or drop them, give it \`timerMigrations.${version}\` before it runs, or else add a further migration. If they still fit, let that function return its argument`;
-    host.node.comparer.report({ type: "TimersNotMigrated", version, count, message });
+    host.comparer.report({ type: "TimersNotMigrated", version, count, message });
     warn("RXRAFT_TIMERS_NOT_MIGRATED", message);
   }
 
@@ -204,7 +203,7 @@ export class SqliteMigrator {
 
   private fail(version: number, message: string): void {
     this.failed = { version, message };
-    this.parts.host.node.comparer.report({ type: "MigrationFailed", version, reason: "threw", message });
+    this.parts.host.comparer.report({ type: "MigrationFailed", version, reason: "threw", message });
     warn("RXRAFT_MIGRATION_FAILED", message);
     this.parts.onChange();
   }
@@ -218,7 +217,7 @@ export class SqliteMigrator {
     if (isOver()) return;
     const { upkeep } = machine.disk;
     const { leeway } = upkeep;
-    do await pause(ROOM_POLL_MS, host.internals.clock, signal);
+    do await pause(ROOM_POLL_MS, host.clock, signal);
     while (!isOver() && !isRoomier(upkeep.leeway, leeway));
     if (!isOver()) this.tryAgain();
   }

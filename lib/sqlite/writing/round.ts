@@ -6,7 +6,7 @@ import { fieldsOf } from "../../base/fields.js";
 import type { Clock } from "../../base/ports.js";
 import { invariant, InvariantError } from "../../core/invariant.js";
 import { type Basis, isStale } from "../../store/sessions/basis.js";
-import type { Host } from "../../store/sessions/hosting.js";
+import type { Host } from "../../store/kind.js";
 import type { SqliteMachine } from "../machine.js";
 import { type EffectEntry, PROBE } from "../entries/effects.js";
 import type { WorkQueue, Pending } from "./work-queue.js";

@@ -41,7 +41,7 @@ export class Firing {
     private readonly coordinationService: CoordinationService,
     private readonly timers: Timers,
     private readonly stamps: Stamps,
-    private readonly fireDue: FireDue = (limit, limits) => this.proposeCommand(limit, limits),
+    private readonly fireDue: FireDue | null,
   ) {
     // Following the metrics costs time in every turn.
     const leaders = timers.changes.pipe(
@@ -107,7 +107,7 @@ export class Firing {
     this.isProposing = true;
     try {
       if (!stamps.isKnown) await stamps.whenReady(limits);
-      this.ownIndex = await this.fireDue(limit, limits);
+      this.ownIndex = await (this.fireDue?.(limit, limits) ?? this.proposeCommand(limit, limits));
     } catch (error) {
       this.failedAt = stamps.calendar.now();
       // The timers stay due, so this member or another tries again. The node's events tell what is wrong.

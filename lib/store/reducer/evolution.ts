@@ -38,7 +38,7 @@ export interface Program<S, A> {
   readonly reducer: (state: S, action: A) => S;
   readonly initial: S;
   readonly version?: number | undefined;
-  readonly versionOf?: unknown;
+  readonly versionOf?: ((action: A) => number) | undefined;
   readonly migrations?: Migrations | undefined;
   readonly stateCodec?: Codec<S> | undefined;
 }

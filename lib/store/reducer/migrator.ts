@@ -5,18 +5,15 @@ import type { CommandGate } from "../../base/node-hook.js";
 import type { Comparable } from "../../base/comparable.js";
 import { messageOf, RaftError } from "../../base/errors.js";
 import { type Limits, limitsOf } from "../../base/limits.js";
-import type { Codec } from "../../base/ports.js";
 import { encodeCommand } from "../../base/codec/index.js";
-import type { NodeInternals } from "../../events/internals.js";
-import type { Comparer } from "../../node/comparison/comparer.js";
 import type { Lead, Migrator, TrialFailure } from "../../node/comparison/context.js";
 import type { Delay, Verdict } from "../../node/comparison/messages.js";
 import type { Timer } from "../coordination/timer-table.js";
 import type { LogIndex } from "../../core/entry.js";
 import { NO_QUERY } from "../../node/engine/calls/reads.js";
 import { diagnoseMetrics } from "../../events/diagnosis.js";
-import type { RaftNode } from "../../node/raft-node.js";
-import type { Evolving } from "./replicated-machine.js";
+import type { Host } from "../kind.js";
+import type { ReducerMachine } from "./replicated-machine.js";
 import { renewalPatterns } from "../sessions/session-codec.js";
 import { isSessionCommand } from "../sessions/session-command.js";
 import { InitialStateWriter } from "./initial-state-writer.js";
@@ -29,20 +26,7 @@ import { formOf } from "./state-form.js";
 const FIELD_BYTES = 160;
 const CALL_MS = 3_000;
 
-/** The node of a store. Its state machine has `comparable`, so it has a comparer. */
-export type MigratedNode = Pick<RaftNode<never, unknown, unknown, unknown>, "metrics" | "read"> & {
-  readonly comparer: Comparer;
-};
-
 type Contents = Pick<StateChange & { readonly type: "initial" }, "state" | "timers">;
-
-interface MigratorParts {
-  readonly node: MigratedNode;
-  readonly internals: NodeInternals;
-  readonly comparer: Comparer;
-  readonly machine: Evolving;
-  readonly codec: Codec<unknown>;
-}
 
 /**
  * Writes the entries that change a store's state other than by actions, and holds back the actions that must follow them.
@@ -54,7 +38,6 @@ export class ReducerMigrator implements Migrator {
   replacedAt = 0;
   /** The version of the state after the replay. */
   private startVersion = Infinity;
-  private readonly parts: MigratorParts;
   private readonly initialStateWriter: InitialStateWriter;
   private readonly gate: Gate;
   private readonly patterns = renewalPatterns();
@@ -67,11 +50,12 @@ export class ReducerMigrator implements Migrator {
   /** The entry that had changed the state last when this leader's trial began. */
   private triedAt: LogIndex | null = null;
 
-  constructor(node: MigratedNode, internals: NodeInternals, machine: Evolving, codec: Codec<unknown>) {
-    const { comparer } = node;
-    this.parts = { node, internals, comparer, machine, codec };
-    const { clock, failures, ended, maxPendingProposals } = internals;
-    this.gate = new Gate(clock, maxPendingProposals);
+  constructor(
+    private readonly host: Host,
+    private readonly machine: ReducerMachine<unknown, unknown>,
+  ) {
+    const { node, comparer, clock, failures, ended } = host;
+    this.gate = new Gate(clock, host.limits.maxPendingProposals);
     this.initialStateWriter = new InitialStateWriter({
       metrics: node.metrics,
       clock,
@@ -93,20 +77,20 @@ export class ReducerMigrator implements Migrator {
     lifetime.add(machine.evolution.failures.pipe(take(1)).subscribe((error) => this.reportStaleState(error)));
     lifetime.add(() => this.gate.close(node.metrics.value.runningState));
     ended.subscribe({ error: () => lifetime.unsubscribe(), complete: () => lifetime.unsubscribe() });
-    comparer.employ(this);
+    comparer.setMigrator(this);
   }
 
   get newestMigration(): number {
-    return this.parts.machine.evolution.newest;
+    return this.machine.evolution.newest;
   }
 
   get timelessAt(): LogIndex {
-    return this.parts.machine.timelessAt();
+    return this.machine.held.contexts.timelessAt;
   }
 
   get hasWork(): boolean {
-    const { origin, pending, newest } = this.parts.machine.evolution;
-    const { machine } = this.parts.comparer.agreed;
+    const { origin, pending, newest } = this.machine.evolution;
+    const { machine } = this.host.comparer.agreed;
     return this.version !== null && (pending !== null || machine < newest || origin === null);
   }
 
@@ -115,7 +99,7 @@ export class ReducerMigrator implements Migrator {
   }
 
   get needsSnapshot(): boolean {
-    return this.judged?.hasState === false || this.parts.machine.evolution.lacksFirstMigration;
+    return this.judged?.hasState === false || this.machine.evolution.lacksFirstMigration;
   }
 
   /** False once no command can be held back any more. */
@@ -124,11 +108,11 @@ export class ReducerMigrator implements Migrator {
   }
 
   /** Sessions wait for `initial` too, so that their actions keep their order. */
-  asGate(versionOf: (action: never) => number): CommandGate {
+  asGate(): CommandGate {
     const neededBy = (command: unknown): number | null => {
       if (!isSessionCommand(command)) return null;
       if (!("command" in command)) return command.type === "openSession" ? 0 : null;
-      return versionOf(command.command as never);
+      return this.host.versionOf(command.command as never);
     };
     return {
       holds: (command) => {
@@ -142,13 +126,13 @@ export class ReducerMigrator implements Migrator {
 
   /** True if a command of this version must wait for `initial` or for a migration. */
   holds(commandVersion: number): boolean {
-    if (this.parts.node.metrics.value.isOutdated) return false; // the node refuses it
+    if (this.host.node.metrics.value.isOutdated) return false; // the node refuses it
     if (this.version === null) return this.initialStateWriter.holdsActions;
     return this.version < Math.min(commandVersion, this.newestMigration);
   }
 
   async whenAllowed(commandVersion: number, limits: Limits): Promise<void> {
-    this.parts.machine.evolution.requireRightBeginning();
+    this.machine.evolution.requireRightBeginning();
     return this.gate.pass(
       () => this.holds(commandVersion),
       limits,
@@ -158,7 +142,8 @@ export class ReducerMigrator implements Migrator {
 
   /** Resolves once the state no longer depends on the option `initial`, or if members differ, which prevents that. */
   async whenLogged(limits: Limits): Promise<void> {
-    const { machine, node } = this.parts;
+    const { machine } = this;
+    const { node } = this.host;
     const isHeld = (): boolean =>
       machine.evolution.origin === null && node.metrics.value.comparison?.verdict !== "differ";
     const diagnose = (): string =>
@@ -167,22 +152,23 @@ export class ReducerMigrator implements Migrator {
   }
 
   comparableAfter(migration: number | null): Comparable {
-    const { machine } = this.parts;
+    const { machine } = this;
     machine.evolution.requireRightBeginning();
     if (migration === null) return machine.comparable;
     const lack = migration === 0 ? null : this.lackOfTimers();
     if (lack !== null) throw new Error(lack); // the first timer may have been set just before the trial
-    this.triedAt ??= machine.stored().index;
+    this.triedAt ??= machine.held.stored().index;
     return machine.comparableAfter(migration);
   }
 
   forgetReplay(): void {
-    this.parts.machine.hosting.refusals.clear();
+    this.machine["~inLog"].refusals.clear();
   }
 
   /** Warns if this member's actions stop older members. One that has answered no check counts as not upgraded. */
   noteFirstVerdict({ comparison, heard, versions = {} }: Verdict): void {
-    const { comparer, machine, node } = this.parts;
+    const { machine } = this;
+    const { comparer, node } = this.host;
     const { version = 0, versionOf } = machine.evolution.program;
     if (versionOf !== undefined || version <= this.newestMigration) return;
     const { nodeId, unreachable } = node.metrics.value;
@@ -202,8 +188,8 @@ export class ReducerMigrator implements Migrator {
   }
 
   noteDelay(delay: Delay | null): void {
-    const { problems } = this.parts.internals;
-    const { pending } = this.parts.machine.evolution;
+    const { problems } = this.host;
+    const { pending } = this.machine.evolution;
     // Only a failed trial waits for a restart.
     const hasFailed = pending !== null && (pending === this.threwAt || (delay !== null && delay.runs !== null));
     if (hasFailed) problems.raise("migrationFailed", { version: String(pending) });
@@ -212,7 +198,7 @@ export class ReducerMigrator implements Migrator {
   }
 
   async act(lead: Lead): Promise<Delay | null> {
-    const { internals, machine } = this.parts;
+    const { host, machine } = this;
     const { origin, pending, newest } = machine.evolution;
     if (lead.delay?.runs === lead.runs) return lead.delay;
     const lack = this.lackOfTimers();
@@ -220,13 +206,13 @@ export class ReducerMigrator implements Migrator {
     const waitFor = (reason: string | null): Delay | null =>
       pending === null || reason === null ? null : { reason, runs: null };
     const lacking = [...lead.migrations].flatMap(([id, known]) => (known < (pending ?? 0) ? [id] : []));
-    const limits = limitsOf("upgrade", {}, CALL_MS, internals.clock);
+    const limits = limitsOf("upgrade", {}, CALL_MS, host.clock);
     const obstacle = obstacleIn(lead);
     this.triedAt = null;
     if (obstacle !== null) return waitFor(obstacle);
     try {
       if (origin === null) await this.logState(lead, limits);
-      else if (pending === null) await internals.whenVersion(newest, limits);
+      else if (pending === null) await host.whenVersion(newest, limits);
       else if (lacking.length > 0) return waitFor(`${lacking.join(", ")} did not report it; upgrade each of them`);
       else return await this.migrate(lead, pending);
       return null;
@@ -238,10 +224,10 @@ export class ReducerMigrator implements Migrator {
   }
 
   private noteState(): void {
-    const { evolution } = this.parts.machine;
+    const { evolution } = this.machine;
     if (evolution.version === this.version && evolution.origin === this.judged) return;
     this.version = evolution.version;
-    if (!this.parts.comparer.isRunning) this.startVersion = this.version;
+    if (!this.host.comparer.isRunning) this.startVersion = this.version;
     this.judged = evolution.origin;
     this.noteDelay(null);
     this.initialStateWriter.end();
@@ -252,7 +238,8 @@ export class ReducerMigrator implements Migrator {
   private warnOfInitial(): void {
     if (this.hasWarned) return;
     this.hasWarned = true;
-    const { comparer, machine, node } = this.parts;
+    const { machine } = this;
+    const { comparer, node } = this.host;
     const problem = machine.evolution.usesInitial
       ? "has replayed its log from another `initial` than the cluster began with, because it has no snapshot; put the old one back"
       : "ignores its option `initial`, because the cluster began with another";
@@ -263,19 +250,20 @@ export class ReducerMigrator implements Migrator {
 
   /** Says why the pending migration must not run; null if no timer would reach the new reducer unchecked. */
   private lackOfTimers(): string | null {
-    const { evolution, timers } = this.parts.machine;
-    if (evolution.pending === null || evolution.migratesTimers || timers.size === 0) return null;
+    const { evolution, held } = this.machine;
+    if (evolution.pending === null || evolution.migratesTimers || held.timers.size === 0) return null;
     return `timers or wills are pending, so it needs \`migrations.${evolution.pending}.timers\` to rewrite their actions. If they still fit, use \`timers: (action) => action\``;
   }
 
   /** Only a member of the lowest version gets past the wait for its version, so every member can use its `initial`. */
   private async proposeInitial(limits: Limits, isLeader: boolean): Promise<void> {
-    const { internals, machine, node } = this.parts;
+    const { host, machine } = this;
+    const { node } = this.host;
     const { program, newest } = machine.evolution;
     const { version: stateVersion = 0 } = program;
     machine.evolution.requireRightBeginning();
     if (!isLeader) await node.read(NO_QUERY, { timeoutMs: limits.timeoutMs });
-    if (this.version === null) await internals.whenVersion(stateVersion, limits);
+    if (this.version === null) await host.whenVersion(stateVersion, limits);
     if (this.version !== null) return;
     const { state } = this.encoded(program.initial, []);
     await this.propose({ ...this.fieldsOf(newest, 0), type: "initial", stateVersion, state }, limits);
@@ -283,29 +271,32 @@ export class ReducerMigrator implements Migrator {
 
   /** Logs the state of a cluster whose log doesn't begin with `initial`. */
   private async logState(lead: Lead, limits: Limits): Promise<void> {
-    const { codec, machine } = this.parts;
+    const { machine } = this;
+    const { commandCodec } = this.host;
     const changeOf = (contents: Contents): StateChange => {
       const stateVersion = machine.evolution.version;
       const fields = this.fieldsOf(0, contents.state === null ? null : this.triedAt, stateVersion);
       return { ...fields, type: "initial", stateVersion, ...contents };
     };
-    const encodedState = (): Contents => this.encoded(machine.stored().state, machine.timers.view());
+    const encodedState = (): Contents => this.encoded(machine.held.stored().state, machine.held.timers.view());
     if (lead.isIncomparable || encodedState().state === null) return this.propose(changeOf({ state: null }), limits);
-    if (lead.comparison.verdict === "equal") await lead.tryAndAppend(0, () => codec.encode(changeOf(encodedState())));
+    if (lead.comparison.verdict === "equal")
+      await lead.tryAndAppend(0, () => commandCodec.encode(changeOf(encodedState())));
   }
 
   private async migrate(lead: Lead, version: number): Promise<Delay | null> {
-    const { codec, internals, machine } = this.parts;
-    const { evolution, timers } = machine;
+    const { host, machine } = this;
+    const { commandCodec } = this.host;
+    const { evolution, held } = machine;
     const commandOf = (): Uint8Array => {
       // The trial can't tell a function that changes nothing from a missing one.
-      const hasEdits = evolution.migratesTimers && evolution.tryTimers(timers, machine.stored().index).length > 0;
+      const hasEdits = evolution.migratesTimers && evolution.tryTimers(held.timers, held.stored().index).length > 0;
       const format = hasEdits ? TIMER_EDITS_FORMAT : EVOLUTION_FORMAT;
-      return codec.encode({ ...this.fieldsOf(version, this.triedAt), format, type: "migrate" });
+      return commandCodec.encode({ ...this.fieldsOf(version, this.triedAt), format, type: "migrate" });
     };
     const failure = await lead.tryAndAppend(version, commandOf);
     if (failure !== null) return this.failed(lead, version, failure);
-    await internals.whenVersion(version, limitsOf("upgrade", {}, CALL_MS, internals.clock));
+    await host.whenVersion(version, limitsOf("upgrade", {}, CALL_MS, host.clock));
     return null;
   }
 
@@ -317,7 +308,7 @@ export class ReducerMigrator implements Migrator {
     const message = `migration ${version} has changed nothing: ${detail}. ${next}`;
     this.reportFailure(version, reason, message);
     if (reason === "timedOut")
-      this.parts.internals.problems.raise("migrationWaits", {
+      this.host.problems.raise("migrationWaits", {
         change: "migration",
         condition: "a faster `up`, or a higher requestTimeoutMs",
       });
@@ -325,29 +316,30 @@ export class ReducerMigrator implements Migrator {
   }
 
   private reportStaleState(error: unknown): void {
-    const { machine, node } = this.parts;
+    const { machine } = this;
+    const { node } = this.host;
     const message = `${node.metrics.value.nodeId} shows an old \`state\`, because ${messageOf(error)}. Correct it and restart the members, or go back`;
     this.reportFailure(machine.evolution.pending ?? this.newestMigration, "threw", message);
     this.threwAt = machine.evolution.pending;
-    this.noteDelay(this.parts.comparer.delay);
+    this.noteDelay(this.host.comparer.delay);
   }
 
   private reportFailure(version: number, reason: TrialFailure["reason"], message: string): void {
-    const { comparer } = this.parts;
+    const { comparer } = this.host;
     comparer.report({ type: "MigrationFailed", version, reason, message });
     comparer.warn("RXRAFT_MIGRATION_FAILED", message);
   }
 
   /** A program with a later migration has the `initial` of a later shape, by which no member should judge its own. */
   private fieldsOf(version: number, after: number | null, stateVersion = version): Omit<StateChange, "type"> {
-    const { initial, newest } = this.parts.machine.evolution;
+    const { initial, newest } = this.machine.evolution;
     return { format: EVOLUTION_FORMAT, version, after, initial: stateVersion < newest ? "" : initial };
   }
 
   /** Has no state if that doesn't fit into an entry, or can't be encoded. A snapshot then fails too, and says why. */
   private encoded(state: unknown, rows: readonly Timer[]): Contents {
-    const { internals, machine } = this.parts;
-    const maxBytes = Math.min(MAX_WHOLE_STATE_BYTES, internals.encoded.maxCommandBytes - FIELD_BYTES);
+    const { host, machine } = this;
+    const maxBytes = Math.min(MAX_WHOLE_STATE_BYTES, host.limits.maxCommandBytes - FIELD_BYTES);
     try {
       const timers = rows.length === 0 ? undefined : formOf(null).encode(rows, maxBytes);
       const bytes = timers === null ? null : machine.evolution.formOf().encode(state, maxBytes - (timers?.length ?? 0));
@@ -357,17 +349,18 @@ export class ReducerMigrator implements Migrator {
     }
   }
 
-  /** Bypasses `node.propose`, which the application may have wrapped. */
+  /** Bypasses the gate, which waits for this entry. */
   private propose(change: StateChange, { timeoutMs }: Limits): Promise<void> {
-    const { codec, internals } = this.parts;
+    const { host } = this;
+    const { commandCodec } = this.host;
     return new Promise((resolve, reject) => {
-      const payload = encodeCommand(codec, change, internals.encoded.maxCommandBytes);
-      internals.encoded.propose(payload, change, timeoutMs, undefined, { resolve: () => resolve(), reject });
+      const payload = encodeCommand(commandCodec, change, host.limits.maxCommandBytes);
+      host.encoded.propose(payload, change, timeoutMs, undefined, { resolve: () => resolve(), reject });
     });
   }
 
   private diagnose(): string {
-    const { comparer, node } = this.parts;
+    const { comparer, node } = this.host;
     const metrics = node.metrics.value;
     if (metrics.leaderId === null) return diagnoseMetrics(metrics);
     if (this.version === null) return `the cluster has not logged \`initial\` yet; ${diagnoseMetrics(metrics)}`;

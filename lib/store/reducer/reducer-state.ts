@@ -40,7 +40,7 @@ export class ReducerState<S, A> {
   readonly bugs = new BugWarnings(() => this.evolution.formOf().isFrozen);
 
   constructor(
-    private readonly options: ReducerOptions<S, A>,
+    readonly options: ReducerOptions<S, A>,
     readonly evolution: Evolution<S, A>,
     private readonly guard: StateGuard,
   ) {

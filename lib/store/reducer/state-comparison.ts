@@ -2,13 +2,13 @@ import { digestOf } from "../../base/codec/digest.js";
 import { NotYetComparable, type Page, StablePage, type TimerDigests } from "../../base/comparable.js";
 import { stablePage } from "../../node/comparison/sample.js";
 import type { ReducerState } from "./reducer-state.js";
-import type { Evolving } from "./replicated-machine.js";
+import type { ReducerMachine } from "./replicated-machine.js";
 
 /** What the members compare of a reducer's store: its state, its timers and its pipes. */
 export function stateComparison<S, A>(
   held: ReducerState<S, A>,
   comparable: ((state: S, from?: unknown) => Page) | undefined,
-): Pick<Evolving, "comparable" | "comparableAfter"> {
+): Pick<ReducerMachine<S, A>, "comparable" | "comparableAfter"> {
   const { evolution, timers } = held;
   const { journal } = held.recorder;
 

@@ -7,7 +7,7 @@ import { Gate } from "../reducer/gate.js";
 /** Lets `first` decide, and then holds back the application's commands while a pipe is about to start. */
 export function pipeGate(pipes: PipeService, first: CommandGate | null): CommandGate {
   const { clock, lifetime, node } = pipes.coordination;
-  const gate = new Gate(clock, pipes.internals.maxPendingProposals);
+  const gate = new Gate(clock, pipes.internals.limits.maxPendingProposals);
   const isHeld = (command: unknown): boolean => pipes.holdsActions && "command" in fieldsOf(command);
   const diagnose = (): string => `a new pipe has to start first; ${diagnoseMetrics(node.metrics.value)}`;
   lifetime.add(pipes.unstartedChanges.subscribe(() => gate.review()));

@@ -2,21 +2,21 @@ import type { Applied, CallOptions } from "../../base/call.js";
 import { encodeCommand } from "../../base/codec/index.js";
 import { fieldsOf } from "../../base/fields.js";
 import { limitsOf } from "../../base/limits.js";
-import type { CommandPath, Propose } from "../../base/node-hook.js";
+import type { Propose } from "../../base/node-hook.js";
 import type { PipeService } from "../coordination/pipes/pipe-service.js";
 import { PendingBytes } from "../pending-bytes.js";
 
 /** Judges the actions that a program proposes to the node of a reducer. */
-export function pipeWrite({ admission, internals }: PipeService, path: CommandPath): Propose {
-  const { clock, encoded } = internals;
+export function pipeWrite({ admission, internals }: PipeService): Propose {
+  const { clock, commandCodec, propose } = internals;
   const pendingBytes = new PendingBytes();
   async function admit(command: unknown, options: CallOptions): Promise<Applied<unknown>> {
-    const limits = limitsOf("propose", options, path.checkCall(options), clock);
+    const limits = limitsOf("propose", options, internals.checkCall(options), clock);
     // The caller may change the command while it waits.
-    const payload = encodeCommand(path.commandCodec, command, encoded.maxCommandBytes);
+    const payload = encodeCommand(commandCodec, command, internals.limits.maxCommandBytes);
     const send = (): Promise<Applied<unknown>> => {
       const timeoutMs = Math.max(1, Math.round(limits.deadline - clock.now()));
-      return path.propose(path.commandCodec.decode(payload), { ...options, timeoutMs });
+      return propose(commandCodec.decode(payload), { ...options, timeoutMs });
     };
     const release = pendingBytes.reserve(payload.length);
     return admission.send(payload.length, {}, limits, send).finally(release);
@@ -24,7 +24,7 @@ export function pipeWrite({ admission, internals }: PipeService, path: CommandPa
   return (command, options) =>
     admission.isNeeded && "command" in fieldsOf(command) && !isOfSession(options)
       ? admit(command, options)
-      : path.propose(command, options);
+      : propose(command, options);
 }
 
 /** A session has judged its action already. Only its attempts name the caller's time limit. */

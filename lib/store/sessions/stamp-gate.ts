@@ -5,17 +5,10 @@ import { isSessionCommand } from "./session-command.js";
 /**
  * Holds back the application's commands until they can get a stamp, and then lets `next` decide. A new session waits
  * too, so that its commands keep their order.
- * @param needsStamp gets the application's command, or `undefined` for a new session.
  */
-export function stampGate(
-  stamps: Stamps,
-  next: CommandGate | null,
-  needsStamp: (command: unknown) => boolean,
-): CommandGate {
+export function stampGate(stamps: Stamps, next: CommandGate | null): CommandGate {
   const lacksStamp = (command: unknown): boolean =>
-    !stamps.isKnown &&
-    isSessionCommand(command) &&
-    ("command" in command ? needsStamp(command.command) : command.type === "openSession" && needsStamp(undefined));
+    !stamps.isKnown && isSessionCommand(command) && ("command" in command || command.type === "openSession");
   return {
     preparesAnew: true,
     holds: (command) => lacksStamp(command) || next?.holds(command) === true,

@@ -1,4 +1,4 @@
-import { distinctUntilChanged, map, startWith, Subject, type Subscription } from "rxjs";
+import { Subject } from "rxjs";
 import { COORDINATION_FORMAT } from "../../base/formats.js";
 import type { ProblemReporter } from "../../events/problems/reporter.js";
 import type { SessionResults } from "../coordination/coordinator.js";
@@ -7,14 +7,11 @@ import {
   CoordinationService,
   type CoordinatedNode,
 } from "../coordination/coordination-service.js";
-import { type FireDue, Firing } from "../coordination/firing.js";
-import type { Stamps } from "../coordination/stamps.js";
 import { CoordinationEvents } from "../coordination/coordination-events.js";
 import type { CoordinationTables } from "../coordination/tables.js";
 import type { Timers } from "../coordination/timer-table.js";
 import type { ExpiryCommand, SessionCommand } from "./session-command.js";
 import type { ExpirableSession, SessionTable } from "./session-table.js";
-import { Wills } from "./wills.js";
 
 const TICK_MS = 1_000;
 const EXPIRY_TIMEOUT_MS = 5_000;
@@ -26,6 +23,7 @@ const HALF_FULL = { begins: 0.5, ends: 0.47 };
 /** Connects the session table with what happens outside the log: the waits for locks, and the timers of expiry. */
 export class TableWatch implements CoordinatedMachine {
   readonly locksChanged = new Subject<void>();
+  readonly sessionsChanged = new Subject<void>();
   readonly coordinationEvents = new CoordinationEvents(
     () => this.coordination,
     () => this.table().sizes(),
@@ -35,7 +33,6 @@ export class TableWatch implements CoordinatedMachine {
   haveSessionsChanged = false;
   /** See `CoordinationService.isWrapped`. */
   isWrapped = false;
-  private readonly sessionsChanged = new Subject<void>();
   private areKeysHalfFull = false;
 
   constructor(
@@ -47,27 +44,11 @@ export class TableWatch implements CoordinatedMachine {
     return this.table().coordination;
   }
 
-  /**
-   * Gives a node its coordination service, which also ends idle sessions and old keys, and fires the timers and wills
-   * of a store.
-   */
-  openCoordinationService(
-    node: CoordinatedNode,
-    isWrapped: boolean,
-    timed: { timers: Timers; stamps: Stamps; fireDue?: FireDue } | null,
-  ): CoordinationService {
+  /** Gives a node its coordination service, which also ends idle sessions and old keys. Only a store has `timers`. */
+  openCoordinationService(node: CoordinatedNode, isWrapped: boolean, timers: Timers | null): void {
     this.isWrapped = isWrapped;
     const coordinationService = new CoordinationService(node, this, isWrapped);
-    if (timed !== null) {
-      new Firing(coordinationService, timed.timers, timed.stamps, timed.fireDue);
-      coordinationService.lifetime.add(listParked(timed.timers, coordinationService.internals.problems));
-      coordinationService.wills = new Wills(coordinationService, {
-        ...timed,
-        table: this.table,
-        sessionsChanged: this.sessionsChanged,
-      });
-    }
-    const isKeptByWills = ({ id }: ExpirableSession): boolean => timed?.timers.willOwner(id)?.isRenewing === true;
+    const isKeptByWills = ({ id }: ExpirableSession): boolean => timers?.willOwner(id)?.isRenewing === true;
     const propose = (command: ExpiryCommand | SessionCommand<never>): Promise<unknown> =>
       coordinationService.propose(
         command,
@@ -101,7 +82,6 @@ export class TableWatch implements CoordinatedMachine {
     });
     const { problems } = coordinationService.internals;
     coordinationService.lifetime.add(this.sessionsChanged.subscribe(() => this.judgeKeys(problems)));
-    return coordinationService;
   }
 
   /** Call it after each batch. */
@@ -128,13 +108,4 @@ export class TableWatch implements CoordinatedMachine {
     if (wereHalfFull) problems.clear("keysNearLimit");
     else problems.raise("keysNearLimit");
   }
-}
-
-function listParked(timers: Timers, problems: Pick<ProblemReporter, "raise" | "clear">): Subscription {
-  const hasParked = timers.changes.pipe(
-    startWith(null),
-    map(() => timers.hasParked),
-    distinctUntilChanged(),
-  );
-  return hasParked.subscribe((has) => (has ? problems.raise("timerWaits") : problems.clear("timerWaits")));
 }

@@ -59,7 +59,8 @@ export interface WorkloadStores {
     version: number,
     onAction: (action: Committed<unknown>) => void,
   ): TaggedMachine;
-  open(run: ServerRun, machine: ObservedMachine): void;
+  /** Gets a node before it starts. Returns a function that opens its store once it has started. */
+  connect(run: ServerRun, machine: ObservedMachine): () => void;
   /** Returns undefined if the node has no store yet. */
   stop(run: ServerRun): Promise<void> | undefined;
 

@@ -23,7 +23,7 @@ test.each([
   const machine = upgraded();
   if (hasSnapshot) await machine.restore(storeMachine({ reducer, initial: OLD, logsInitial: true }).snapshot());
   await machine.apply([INITIAL]);
-  expect(machine.stored()).toEqual({ state: { names: [] }, index: 5 });
+  expect(machine.held.stored()).toEqual({ state: { names: [] }, index: 5 });
 });
 
 test("snapshots keep the version of a state whose first action came before a newer `initial`", async () => {
@@ -34,6 +34,6 @@ test("snapshots keep the version of a state whose first action came before a new
     machine = upgraded();
     machine.evolution.expectSnapshot(change.version);
     await machine.restore(snapshot);
-    expect([machine.stored().state, machine.evolution.pending]).toEqual([OLD, 1]);
+    expect([machine.held.stored().state, machine.evolution.pending]).toEqual([OLD, 1]);
   }
 });

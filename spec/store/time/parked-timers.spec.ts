@@ -167,13 +167,13 @@ test("whatever happens, a member that restores snapshots fires like one that app
       for (const machine of machines) await machine.apply([{ ...entry, ...content } as never]);
       if (isFiring && each.restores) await restoring.restore(restoring.snapshot());
       if (!isFiring && each[1].startsWith("bug")) owed[each[0] === "plan" ? "add" : "delete"](each[1]);
-      expect(restoring.timers.view()).toEqual(steady.timers.view());
-      expect([...owed].filter((each) => steady.timers.get(each) === undefined)).toEqual([]);
+      expect(restoring.held.timers.view()).toEqual(steady.held.timers.view());
+      expect([...owed].filter((each) => steady.held.timers.get(each) === undefined)).toEqual([]);
     }
-    parked += Number(steady.timers.hasParked);
-    for (const { timers } of machines) timers.unpark();
-    expect(restoring.timers.view()).toEqual(steady.timers.view());
-    expect(steady.timers.hasParked).toBe(false);
+    parked += Number(steady.held.timers.hasParked);
+    for (const { held } of machines) held.timers.unpark();
+    expect(restoring.held.timers.view()).toEqual(steady.held.timers.view());
+    expect(steady.held.timers.hasParked).toBe(false);
   });
   await fc.assert(property, { numRuns: 50 });
   expect(parked).toBeGreaterThan(0);

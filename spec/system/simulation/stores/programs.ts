@@ -2,7 +2,7 @@ import type { Committed } from "../../../../lib/base/ports.js";
 import type { NodeId } from "../../../../lib/core/entry.js";
 import type { ReducerContext } from "../../../../lib/store/context.js";
 import type { Migration } from "../../../../lib/store/reducer/migrations.js";
-import { type Evolving, storeMachine } from "../../../../lib/store/reducer/replicated-machine.js";
+import { type ReducerMachine, storeMachine } from "../../../../lib/store/reducer/replicated-machine.js";
 import type { SimulatedCluster } from "../../../../lib/testing/simulated-cluster.js";
 import type { TaggedCommand, TaggedMachine } from "../../../../lib/testing/simulation/machines.js";
 import { Dice } from "../../../../lib/testing/simulation/plan.js";
@@ -22,7 +22,7 @@ import type { Stores } from "./stores.js";
 
 type SimulatedServer = SimulatedCluster["servers"][number];
 
-export type ListsMachine = TaggedMachine & Evolving<Lists, TaggedCommand>;
+export type ListsMachine = TaggedMachine & Omit<ReducerMachine<Lists, TaggedCommand>, keyof TaggedMachine>;
 
 /** The program that each server of the `store` workload starts with: its reducer, its `initial` and its migrations. */
 export class Programs {
@@ -132,10 +132,10 @@ export class Programs {
         return outcome;
       },
     });
-    machine.bugs.noteParked = () => this.cluster.count("calls", "a timer meets a bug"); // instead of a warning
+    machine.held.bugs.noteParked = () => this.cluster.count("calls", "a timer meets a bug"); // instead of a warning
     const tryOut = machine.comparableAfter.bind(machine);
     machine.comparableAfter = (migration) => {
-      this.stores.states.tried(id, migration, machine.stored().index);
+      this.stores.states.tried(id, migration, machine.held.stored().index);
       return tryOut(migration);
     };
     return machine;

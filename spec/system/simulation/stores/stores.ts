@@ -7,6 +7,9 @@ import { isBarred } from "../../../../lib/events/verdict.js";
 import { DEFAULT_LIMITS } from "../../../../lib/node/engine/options.js";
 import { DEFAULT_SERVICE_LIMITS, type ServedStore, StoreService } from "../../../../lib/remote/member/service.js";
 import type { LoggedCommand, LoggedResult } from "../../../../lib/store/sessions/session-command.js";
+import { type Connected, connectStore, type StoreMachine, type StoreNode } from "../../../../lib/store/connect.js";
+import { reducerKind } from "../../../../lib/store/reducer/kind.js";
+import type { ReducerMachine } from "../../../../lib/store/reducer/replicated-machine.js";
 import { ReplicatedStore } from "../../../../lib/store/store.js";
 import { waitingRead } from "../../../../lib/store/waiting-read.js";
 import type { Transition } from "../../../../lib/store/transitions.js";
@@ -37,7 +40,6 @@ import { StoreOnDisk } from "./store-on-disk.js";
 import { Time } from "./time.js";
 
 type MemberStore = ReplicatedStore<Counted, TaggedCommand, Counts, typeof QUERIES>;
-type StoreParts = ConstructorParameters<typeof ReplicatedStore<Counted, TaggedCommand, Counts>>[0];
 
 interface Member extends ServingMember {
   readonly store: MemberStore;
@@ -226,23 +228,26 @@ export class Stores implements WorkloadStores {
     return onDisk.machine;
   }
 
-  /** Gives a node that has started its store, as `openReplicated` does. */
-  open(run: ServerRun, machine: ObservedMachine): void {
-    const { layers, versioning } = machine;
+  /** Connects a node with its reducer, as `openReplicated` does. */
+  connect(run: ServerRun, machine: ObservedMachine): () => void {
+    const { inner, sessions } = machine.layers;
+    const kind = reducerKind(inner as ReducerMachine<Counted, TaggedCommand>, taggedCodecOf(this.cluster.machine));
+    const node = run.node as StoreNode<Counted, TaggedCommand>;
+    const connected = connectStore(node, sessions as StoreMachine<Counted, TaggedCommand>, kind);
+    return () => this.#open(run, machine, connected);
+  }
+
+  #open(run: ServerRun, machine: ObservedMachine, connected: Connected<Counted, TaggedCommand>): void {
+    const { versioning } = machine;
+    const { node } = connected;
     const { cluster } = this;
     if (run.server.database !== null) cluster.count("checked", "store on disk");
     const dice = new Dice(cluster.seed, `store of ${run.id}`);
-    const node = run.node as StoreParts["node"];
-    const store: MemberStore = new ReplicatedStore({
-      node,
-      read: waitingRead(node, (query, options) => node.read(query, options), { ...DEFAULT_LIMITS, clock: run.clock }),
-      reduced: layers.inner as unknown as StoreParts["reduced"],
-      machine: layers.sessions as unknown as StoreParts["machine"],
-      actionCodec: taggedCodecOf(cluster.machine),
-      clock: run.clock,
+    const store: MemberStore = new ReplicatedStore(connected, {
+      ...DEFAULT_LIMITS,
+      read: waitingRead(node, node.reader, { ...DEFAULT_LIMITS, clock: run.clock }),
       random: () => dice.between([0, 1]),
       maxPendingBytes: 16 << 10,
-      hasSessionCodec: true,
       queries: QUERIES,
     });
     const check = this.#transitions.checkerOf(run.id);
@@ -317,7 +322,7 @@ export class Stores implements WorkloadStores {
   observeTables({ id, database }: SimulatedServer, index: LogIndex, { layers }: ObservedMachine): void {
     const { states, wrongReducer } = this;
     const last = this.#applied.findLast((each) => each <= index) ?? 0;
-    const stored = (layers.inner as ListsMachine).stored();
+    const stored = (layers.inner as ListsMachine).held.stored();
     const right = states.stateAt(stored.index);
     wrongReducer?.observeState(id, stored.state, right);
     if (wrongReducer !== null && stored.state.removals.bob !== right.removals.bob) return;
