@@ -1,24 +1,21 @@
 import { printable } from "./printable.js";
 
-/** @param forEvents takes the place of a message that quotes the application's data, which events must not carry. */
-export type Warn = (code: `RXRAFT_${string}`, message: string, forEvents?: string) => void;
+export type WarningCode = `RXRAFT_${string}`;
+
+/** A list is printed in lines, as for a stack. */
+export type WarningText = string | readonly string[];
 
 /**
- * Tells the developer of something that must not go unseen, even if nobody listens to the events. A member reports an
- * event beside it: one of a kind of its own, or `WarningRaised` through `warnerOf`.
+ * Tells the developer of something that must not go unseen, even if nobody listens to the events.
+ * @param forEvents takes the place of a text that quotes the application's data, which events must not carry.
  */
-export function warn(code: `RXRAFT_${string}`, message: string): void {
-  const { process } = globalThis as { readonly process?: Partial<NodeJS.Process> };
-  if (process?.emitWarning !== undefined) process.emitWarning(printable(message), { code });
-  // eslint-disable-next-line no-console -- a browser has no process warnings
-  else console.warn(`[${code}] ${printable(message)}`);
-}
+export type Warn = (code: WarningCode, text: WarningText, forEvents?: string) => void;
 
-/** Like `warn`, for a warning with a stack. `warn` doesn't call it, because that would enlarge the client's bundle. */
-export function warnInLines(code: `RXRAFT_${string}`, lines: readonly string[]): void {
+/** Only for a warning that belongs to no running node. The parts of a node call `internals.warn`; see `Warnings`. */
+export function printWarning(code: WarningCode, text: WarningText): void {
   const { process } = globalThis as { readonly process?: Partial<NodeJS.Process> };
-  const text = lines.map(printable).join("\n");
-  if (process?.emitWarning !== undefined) process.emitWarning(text, { code });
+  const message = [text].flat().map(printable).join("\n");
+  if (process?.emitWarning !== undefined) process.emitWarning(message, { code });
   // eslint-disable-next-line no-console -- a browser has no process warnings
-  else console.warn(`[${code}] ${text}`);
+  else console.warn(`[${code}] ${message}`);
 }

@@ -4,11 +4,11 @@ import { checkSignal } from "../base/call.js";
 import { refuseUnknownOptions } from "../base/check.js";
 import { ConfigError } from "../base/errors.js";
 import type { Codec, Committed } from "../base/ports.js";
+import type { Warn } from "../base/warning.js";
 import type { Entry, LogIndex } from "../core/entry.js";
 import { type PacedOptions, WHEN_WANTED } from "./iteration.js";
 import type { LogReader } from "./log-readers.js";
 import type { EventStream } from "./stream.js";
-import { warnerOf } from "./warnings.js";
 
 /** The applied part of a node's log. */
 export interface AppliedLog {
@@ -43,6 +43,7 @@ export function committedEntries<C>(
   codec: Codec<C>,
   options: PacedOptions,
   stream: EventStream,
+  warn: Warn,
 ): Observable<Committed<C>> {
   return new Observable((subscriber) => {
     refuseUnknownOptions(options, ["from", "signal"]);
@@ -96,7 +97,7 @@ export function committedEntries<C>(
     subscriber.add(() => signal?.removeEventListener("abort", complete));
     subscriber.add(log.hold(reader));
     if (whenWanted !== undefined)
-      subscriber.add(warnOfLoss(stream, reader, (compacted) => isInLoopBody && compacted > readThrough));
+      subscriber.add(warnOfLoss(stream, warn, reader, (compacted) => isInLoopBody && compacted > readThrough));
     subscriber.add(
       log.progress.subscribe({
         next: follow,
@@ -113,11 +114,16 @@ export function committedEntries<C>(
 }
 
 /** Every other reader gets an error at its next read. A loop that hangs never makes one. */
-function warnOfLoss(stream: EventStream, reader: LogReader, isLoss: (compacted: LogIndex) => boolean): Subscription {
+function warnOfLoss(
+  stream: EventStream,
+  warn: Warn,
+  reader: LogReader,
+  isLoss: (compacted: LogIndex) => boolean,
+): Subscription {
   const losses = stream.folds.pipe(filter(({ current }) => isLoss(current.compacted.index)));
   return losses.pipe(take(1)).subscribe({
     next: ({ current: { nodeId, compacted } }) =>
-      warnerOf(stream)(
+      warn(
         "RXRAFT_READER_BEHIND",
         `${nodeId} has deleted its log through entry ${compacted.index}, but a \`for await\` loop is still at entry ${reader.next}, and will throw when it reaches a deleted one that it has not read; find what the loop waits for, or raise snapshotPolicy.catchUpBytes and keepEntries`,
       ),

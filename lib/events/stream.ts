@@ -56,6 +56,8 @@ export interface EventStreamOptions extends EventSource {
 export class EventStream<F extends Fold = MetricsFold> {
   readonly events: Observable<RaftEvent>;
   readonly metrics: LiveValue<ReturnType<F["snapshot"]>>;
+  /** Each turn, before its events are stamped. For the node's own parts, which only subscribe. */
+  readonly turns = new Broadcast<Turn>();
   /** The fold of all events so far. */
   readonly fold: F;
   /** Emits `fold` after each turn, at once. For the node's own parts. */
@@ -74,7 +76,6 @@ export class EventStream<F extends Fold = MetricsFold> {
   /** True while the listeners have a turn. */
   isPublishing = false;
 
-  private readonly turns = new Broadcast<Turn>();
   private lastAt = 0;
   private isClosing = false;
   private hasEnded = false;

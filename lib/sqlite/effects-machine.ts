@@ -26,7 +26,7 @@ interface EffectsParts extends Pick<
   readonly onSchemaChecked: (stopsWrites: boolean) => void;
   /** Runs a use of the connection. */
   readonly reading: <T>(read: () => T) => T;
-  readonly warn: (warning: Warning) => void;
+  readonly warn: (...warning: Warning) => void;
   readonly onCommitFailed: (error: unknown) => void;
 }
 
@@ -111,13 +111,13 @@ export class EffectsMachine implements InnerMachine {
     const { file, tables } = this.place;
     for (const { type, name, sql } of definitionsOf(file.db)) {
       const inexact = inexactCallIn(sql);
-      if (inexact !== null) warn({ code: "RXRAFT_SQL_HAZARD", message: `in the ${type} ${name}, ${inexact}` });
+      if (inexact !== null) warn("RXRAFT_SQL_HAZARD", `in the ${type} ${name}, ${inexact}`);
     }
     const [refused] = refusedTimesIn(definitionsOf(file.db));
-    if (refused !== undefined) warn({ code: "RXRAFT_SQL_HAZARD", message: refused.message });
+    if (refused !== undefined) warn("RXRAFT_SQL_HAZARD", refused.message);
     this.parts.onSchemaChecked(refused !== undefined);
     const [declared, { inherited }] = [program.migrations.length, tables];
-    if (declared < inherited && tables.migrations.length === 0) warn(migrationSkipped(inherited, declared));
+    if (declared < inherited && tables.migrations.length === 0) warn(...migrationSkipped(inherited, declared));
   }
 
   /** Makes all that belongs to one connection, such as its statements and what is known of its root pages. */
@@ -135,7 +135,7 @@ export class EffectsMachine implements InnerMachine {
       transaction: this.transaction,
       sql: ownSql(db),
       runner: new StatementRunner(db, connected.calendar),
-      timers: new TimerRows(db, timers, program.transactions, (reason) => warn(timerWaits(reason))),
+      timers: new TimerRows(db, timers, program.transactions, (reason) => warn(...timerWaits(reason))),
       ...connected,
     };
   }

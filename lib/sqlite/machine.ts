@@ -3,8 +3,9 @@ import type { Page } from "../base/comparable.js";
 import type { DiskMachine } from "../base/disk-machine.js";
 import { messageOf, StoppedError, StorageError } from "../base/errors.js";
 import type { Clock, Committed } from "../base/ports.js";
+import type { Warn, WarningCode } from "../base/warning.js";
 import { isPipeCommand } from "../store/coordination/pipes/commands.js";
-import type { LogId, LogIndex } from "../core/entry.js";
+import type { LogId, LogIndex, NodeId } from "../core/entry.js";
 import { invariant, InvariantError } from "../core/invariant.js";
 import type { OwnDatabase } from "../node/engine/databases/own-database.js";
 import { REJOIN } from "../node/engine/databases/start.js";
@@ -41,7 +42,7 @@ import type { MemberProgram, Sql, SqliteState } from "./base/program.js";
 import { SlowStatements } from "./statements/slow-statements.js";
 import { isTransition, transitionOf } from "./entries/transitions.js";
 import { VersionWatch } from "./file/version-watch.js";
-import { commitFailed, timerWaits, type Warning } from "./base/warnings.js";
+import { commitFailed, timerWaits } from "./base/warnings.js";
 import { TableVersions } from "../store/queries/table-versions.js";
 
 /** Without a function, the answer is the `SqliteState`. */
@@ -56,6 +57,8 @@ interface MachineParts {
 
 /** What the machine needs of its `DatabaseMember`. No applied entry may depend on it. */
 export interface MachineMember {
+  readonly id: NodeId;
+  readonly warn: Warn;
   readonly now: number;
   /** See `Comparer.equalIndex`. */
   readonly equalIndex: LogIndex;
@@ -92,7 +95,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
   /** True while a default or a trigger needs a time that it can't get. */
   readonly schemaStopsWrites = new BehaviorSubject(false);
   readonly exceptions = new RecentExceptions();
-  readonly bugs = new BugWarnings();
+  readonly bugs = new BugWarnings((...warning) => this.member?.warn(...warning));
   readonly slow = new SlowStatements();
   readonly transitions = new TransitionFeed<SqliteState, unknown>();
   /** Emits the entry of the changeover, or the last entry of a snapshot that includes it. */
@@ -102,10 +105,6 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
   readonly broken = new Subject<InvariantError>();
   /** Emits regularly while `disk.isApplyBlocked`. */
   readonly applyBlocked = new Subject<void>();
-  /** May repeat itself. */
-  readonly warnings = new Subject<Warning>();
-  /** Warnings about the disk and the driver. Each is news, even if its text is not. */
-  readonly alerts = new Subject<Warning>();
   readonly timers = new TimerIndex();
   readonly journaling = new DatabaseJournal({
     hasChangedOver: () => this.logsEffects,
@@ -124,6 +123,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
   conflict: Conflict | null = null;
   /** Null until the machine has a node. */
   member: MachineMember | null = null;
+  private readonly warned = new Set<string>();
   private storedDoubt: LogIndex | null = null;
   private place: Opened | null = null;
 
@@ -343,6 +343,15 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
     return this.damaged(messageOf(cause), { cause });
   }
 
+  /** For a warning whose cause is found again and again. */
+  warnOnce(code: WarningCode, message: string): void {
+    if (!this.warned.has(message)) this.member?.warn(code, message);
+    this.warned.add(message);
+  }
+
+  /** For a warning about this member's disk or driver. Each is news, even if its text is not. */
+  private readonly warn: Warn = (code, message) => this.member?.warn(code, `${this.member.id}: ${String(message)}`);
+
   /**
    * The door to `legacy/`. A new database of `openDatabase` passes it only if something comes before its changeover: an
    * entry of a member that runs `openSqlite`, or a stale read of the node itself.
@@ -388,7 +397,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
   }
 
   private filesOf(file: DatabaseFile, calendar: Database): Files {
-    const warn = (code: `RXRAFT_${string}`, message: string): void => this.alerts.next({ code, message });
+    const { warn } = this;
     const versions = new VersionWatch(calendar.prepare("SELECT sqlite_version()").pluck().get() as string, warn);
     const disk = new DatabaseDisk({
       file,
@@ -417,7 +426,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
     const { program, clock } = this.parts;
     const timers = new TimerIndex();
     if (!new OwnTables(db).logsEffects) return timers;
-    const rows = new TimerRows(db, timers, program.transactions, (reason) => this.warnings.next(timerWaits(reason)));
+    const rows = new TimerRows(db, timers, program.transactions, (reason) => this.warnOnce(...timerWaits(reason)));
     await rows.load(() => new Promise((resolve) => clock.yield(resolve)));
     return timers;
   }
@@ -493,9 +502,9 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
         journal: this.journaling,
         timers: this.timers,
         reading: (read) => this.reading(read),
-        warn: (warning) => this.warnings.next(warning),
+        warn: (code, message) => this.warnOnce(code, message),
         onCommitFailed: (error) =>
-          error instanceof InvariantError ? this.broken.next(error) : this.alerts.next(commitFailed(error)),
+          error instanceof InvariantError ? this.broken.next(error) : this.warn(...commitFailed(error)),
         onDiverged: (divergence) => this.diverged.next(divergence),
       },
       connected,

@@ -1,10 +1,8 @@
 import { distinctUntilChanged, exhaustMap, merge, type Observable, type Subscription } from "rxjs";
 import { START_AFRESH } from "../base/development-advice.js";
 import { limitsOf } from "../base/limits.js";
-import { warn, type Warn } from "../base/warning.js";
 import type { LogIndex } from "../core/entry.js";
 import { hasMinFormat } from "../core/versions.js";
-import { warnerOf } from "../events/warnings.js";
 import type { Host } from "../store/kind.js";
 import type { Divergence } from "./applying/apply.js";
 import type { MemberProgram } from "./base/program.js";
@@ -24,19 +22,12 @@ interface ReportParts {
 
 /** Turns what happens to a member's database into events, problems and warnings. */
 export class MemberReports {
-  private readonly warn: Warn;
-  private readonly warned = new Set<string>();
-
   constructor(
     private readonly parts: ReportParts,
     private readonly lifetime: Subscription,
   ) {
     const { host, machine } = parts;
-    this.warn = warnerOf(host.stream);
-    machine.bugs.stream = host.stream;
-    machine.slow.reportTo(host, this.warn);
-    lifetime.add(machine.warnings.subscribe(({ code, message }) => this.warnOnce(code, message)));
-    lifetime.add(machine.alerts.subscribe(({ code, message }) => this.warn(code, `${host.node.id}: ${message}`)));
+    machine.slow.reportTo(host);
     lifetime.add(machine.migrations.subscribe((logged) => this.warnOfEdits(logged)));
     lifetime.add(machine.migrated.subscribe((migration) => this.reportMigration(migration)));
     lifetime.add(machine.damage.pipe(distinctUntilChanged()).subscribe((problem) => this.reportDamage(problem)));
@@ -57,21 +48,19 @@ export class MemberReports {
     lifetime.add(machine.sqliteVersions.compared.subscribe(() => this.reportChangeover()));
   }
 
-  private warnOnce(code: `RXRAFT_${string}`, message: string): void {
-    if (!this.warned.has(message)) this.warn(code, message);
-    this.warned.add(message);
-  }
-
   private warnOfEdits(logged: readonly LoggedMigration[]): void {
     const { host, machine, program } = this.parts;
     const { id } = host.node;
     if (machine.conflict !== null)
-      return this.warnOnce("RXRAFT_MIGRATION_EDITED", `${id} logs no migration, because ${machine.conflict.message}`);
+      return machine.warnOnce(
+        "RXRAFT_MIGRATION_EDITED",
+        `${id} logs no migration, because ${machine.conflict.message}`,
+      );
     for (const { version, text, refusal } of logged) {
       const own = program.migrations[version - 1] ?? text;
       if (refusal !== null || isSame(own, text)) continue;
       const message = `${id} ignores its migration ${version}, because the cluster has applied another text; put that back from the table raft_migrations, and add a migration. ${START_AFRESH}`;
-      this.warnOnce("RXRAFT_MIGRATION_EDITED", message);
+      machine.warnOnce("RXRAFT_MIGRATION_EDITED", message);
     }
   }
 
@@ -79,16 +68,14 @@ export class MemberReports {
     const { comparer } = this.parts.host;
     if (!comparer.isRunning) return; // a replay
     if (refusal === null) return comparer.report({ type: "StateMigrated", version, index });
-    const message = refusalOf(version, refusal);
-    comparer.report({ type: "MigrationFailed", version, reason: "threw", message });
-    if (this.parts.machine.refusal !== null) warn("RXRAFT_MIGRATION_FAILED", message);
+    comparer.report({ type: "MigrationFailed", version, reason: "threw", message: refusalOf(version, refusal) });
   }
 
   private reportDamage(problem: string | null): void {
-    const { node, comparer } = this.parts.host;
+    const { node, comparer, warn } = this.parts.host;
     comparer.noteDamage(problem !== null);
     this.setProblem("databaseDamaged", problem !== null);
-    if (problem !== null) this.warn("RXRAFT_DATABASE_DAMAGED", `${node.id}: ${problem}`);
+    if (problem !== null) warn("RXRAFT_DATABASE_DAMAGED", `${node.id}: ${problem}`);
   }
 
   private reportDivergence(divergence: Divergence): void {
@@ -97,7 +84,7 @@ export class MemberReports {
   }
 
   private async compareAfter(divergence: Divergence): Promise<void> {
-    const { compareNow, clock } = this.parts.host;
+    const { compareNow, clock, warn } = this.parts.host;
     warn("RXRAFT_STATES_DIFFER", this.describe(divergence));
     // The verdict comes as an event. Without a leader, the next one compares by itself.
     await compareNow?.(limitsOf("compare", {}, COMPARE_MS, clock)).catch(() => undefined);

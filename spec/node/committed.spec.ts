@@ -140,7 +140,7 @@ describe("node.committed", () => {
       },
     };
     const seen: Committed<Uint8Array>[] = [];
-    committedEntries(log, bytesCodec, {}, null as never) // only a loop needs the stream
+    committedEntries(log, bytesCodec, {}, null as never, null as never) // only a loop needs the stream, and warns
       .pipe(take(1))
       .subscribe((entry) => seen.push(entry));
     for (let i = 0; i < 50; i += 1) await Promise.resolve();

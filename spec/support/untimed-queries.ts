@@ -17,8 +17,8 @@ jest.mock("../../lib/store/queries/runner.js", () => {
 jest.mock("../../lib/sqlite/statements/slow-statements.js", () => {
   const actual = jest.requireActual<typeof Slow>("../../lib/sqlite/statements/slow-statements.js");
   class SlowStatements extends actual.SlowStatements {
-    override reportTo(...[node, warn]: Parameters<Slow.SlowStatements["reportTo"]>): void {
-      if (Reflect.get(node.clock, "timesStatements") === true) super.reportTo(node, warn);
+    override reportTo(...[node]: Parameters<Slow.SlowStatements["reportTo"]>): void {
+      if (Reflect.get(node.clock, "timesStatements") === true) super.reportTo(node);
     }
   }
   return { SlowStatements };

@@ -14,7 +14,7 @@ import {
 } from "rxjs";
 import { MAX_TIMER_MS } from "../../base/call.js";
 import { checked, rule, whole } from "../../base/check.js";
-import { warn } from "../../base/warning.js";
+import { printWarning } from "../../base/warning.js";
 import type { Problem } from "../../core/problem.js";
 import { AlertGroups, type GroupedAlert } from "./alert-groups.js";
 import { Episodes } from "./episodes.js";
@@ -95,7 +95,10 @@ function warnOfEvents(): (source: AlertSource) => void {
   return (source) => {
     if (hasWarned || !("type" in source && "nodeId" in source)) return;
     hasWarned = true;
-    warn("RXRAFT_ALERTS_NEED_METRICS", "toAlerts got an event; pass it `metrics`, as in node.metrics.pipe(toAlerts())");
+    printWarning(
+      "RXRAFT_ALERTS_NEED_METRICS",
+      "toAlerts got an event; pass it `metrics`, as in node.metrics.pipe(toAlerts())",
+    );
   };
 }
 

@@ -30,7 +30,6 @@ export class ProblemReporter {
   /** By code and subject. */
   private readonly tracked = new Map<ProblemCode, Map<string, Tracked>>();
   private readonly unpublished = new Set<ProblemCode>();
-  private readonly unpublishedWarnings: { code: string; message: string }[] = [];
 
   constructor(
     private readonly stream: Pick<EventStream, "fold" | "folds" | "outbox" | "isOpen">,
@@ -96,13 +95,9 @@ export class ProblemReporter {
     tracked.isDue = true;
     this.scheduleEnd(code, tracked);
     this.unpublished.add(code);
-    const { warning } = RULES[code];
-    if (warning !== undefined) {
-      const message = describeProblem(tracked.problem);
-      this.warn(warning, message);
-      this.unpublishedWarnings.push({ code: warning, message });
-    }
     this.publish();
+    const { warning } = RULES[code];
+    if (warning !== undefined) this.warn(warning, describeProblem(tracked.problem));
   }
 
   private scheduleEnd(code: ProblemCode, tracked: Tracked): void {
@@ -124,6 +119,5 @@ export class ProblemReporter {
       outbox.report({ type: "ProblemsReported", code, problems });
     }
     this.unpublished.clear();
-    for (const warning of this.unpublishedWarnings.splice(0)) outbox.report({ type: "WarningRaised", ...warning });
   }
 }

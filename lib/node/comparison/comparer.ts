@@ -4,25 +4,18 @@ import { PendingCall } from "../../base/call.js";
 import { DivergedError, OverloadedError, StoppedError } from "../../base/errors.js";
 import type { Limits } from "../../base/limits.js";
 import { within } from "../../base/waits.js";
-import type { warn as warnProcess } from "../../base/warning.js";
 import { digestOf } from "../../base/codec/digest.js";
 import { type Versions } from "../../core/configuration.js";
 import type { LogIndex, NodeId } from "../../core/entry.js";
 import type { Comparison, Difference, EventBodies } from "../../core/events.js";
 import type { OwnDigest } from "../engine/comparison/note.js";
 import type { Delivery, Inspector, ReplayFinding, Report, Resumption, Standing } from "../engine/comparison/port.js";
-import {
-  describeDifference,
-  describeKeptState,
-  describeLackOfTime,
-  describeNotCompared,
-  describeOutvoted,
-  describeSuspension,
-} from "../../events/comparison-text.js";
+import { describeKeptState, describeOutvoted, describeSuspension } from "../../events/comparison-text.js";
 import { diagnoseMetrics } from "../../events/diagnosis.js";
 import type { Compared } from "../../events/internals.js";
 import type { EventStream } from "../../events/stream.js";
 import { describeDoubtedBackup, type Doubt, doubtOf } from "../../events/verdict.js";
+import type { Warnings } from "../../events/warnings.js";
 import type { Context, Migrator } from "./context.js";
 import { ComparisonLeader } from "./comparison-leader.js";
 import { type Delay, isTrial, MessageCodec, type Numbered, type Verdict } from "./messages.js";
@@ -85,7 +78,7 @@ export class Comparer implements Inspector {
   constructor(
     parts: Pick<Context, "resolved" | "clock" | "comparable" | "order" | "fail" | "problems">,
     private readonly stream: Pick<EventStream, "fold" | "folds" | "failures">,
-    readonly warn: typeof warnProcess,
+    private readonly warnings: Warnings,
   ) {
     const { fold, folds, failures } = stream;
     const run = digestOf([parts.resolved.runId, parts.clock.wallTime()]).text;
@@ -170,16 +163,11 @@ export class Comparer implements Inspector {
     if (this.isRunning) this.context.order({ type: "damage", isDamaged });
   }
 
-  /** An event of the replay follows `NodeStarted`. */
+  /** Publishes the event through the engine, in order with the verdicts. An event of the replay follows `NodeStarted`. */
   report(event: Report): void {
+    this.warnings.expect(event);
     if (this.isRunning) this.context.order({ type: "report", event });
     else this.earlyReports.push(event);
-  }
-
-  /** For a warning that has no event of its own kind. */
-  raiseWarning(code: `RXRAFT_${string}`, message: string): void {
-    this.report({ type: "WarningRaised", code, message });
-    this.warn(code, message);
   }
 
   /** Warns if the state of a backup may be wrong. */
@@ -188,7 +176,6 @@ export class Comparer implements Inspector {
     if (doubt === null) return;
     const message = describeDoubtedBackup(this.context.resolved.core.id, doubt);
     this.report({ type: "BackupInDoubt", index, message });
-    this.warn("RXRAFT_BACKUP_IN_DOUBT", message);
   }
 
   /**
@@ -291,9 +278,9 @@ export class Comparer implements Inspector {
     if (resolved.compare === null || (this.replay.changedAt !== null && !this.replay.isSuspended))
       order({ type: "unbind" });
     this.adopt({ ...NOT_COMPARED, outvoted: this.isOutvoted ? [id] : [] });
-    for (const event of this.earlyReports.splice(0)) this.report(event);
+    for (const event of this.earlyReports.splice(0)) order({ type: "report", event });
     if (this.replay.changedAt !== null) this.reportDifference(this.replay.difference);
-    if (this.keptAt !== undefined) this.raiseWarning("RXRAFT_STATE_KEPT", describeKeptState(id, this.keptAt));
+    if (this.keptAt !== undefined) this.warnings.warn("RXRAFT_STATE_KEPT", describeKeptState(id, this.keptAt));
   }
 
   private end(state: "stopped" | "failed"): void {
@@ -367,7 +354,7 @@ export class Comparer implements Inspector {
   private fail(error: Error): void {
     this.isFinishing = true;
     // If the store is open already, nothing may be waiting for this error.
-    if (!this.judged.observed) this.warn("RXRAFT_STATES_DIFFER", error.message);
+    if (!this.judged.observed) this.warnings.warn("RXRAFT_STATES_DIFFER", error.message);
     this.context.fail(error);
     this.judged.error(error);
   }
@@ -375,7 +362,7 @@ export class Comparer implements Inspector {
   /** A suspended member warns only after a verdict, because the advice depends on it. */
   private warnOfSuspension(): void {
     if (!this.hasWarnedOfSuspension)
-      this.warn("RXRAFT_STATES_DIFFER", describeSuspension(this.context.resolved.core.id));
+      this.warnings.warn("RXRAFT_STATES_DIFFER", describeSuspension(this.context.resolved.core.id));
     this.hasWarnedOfSuspension = true;
   }
 
@@ -492,28 +479,22 @@ export class Comparer implements Inspector {
   }
 
   private reportDifference(found: EventBodies["StatesDiffer"]): void {
-    const { core, compare } = this.context.resolved;
-    if (compare === null) return;
+    if (this.context.resolved.compare === null) return;
     const { sqliteConflict } = this.context.fold.current;
     const difference = typeof sqliteConflict === "string" ? { ...found, sqliteConflict } : found;
-    this.report({ type: "StatesDiffer", ...difference });
-    if (!this.replay.isSuspended)
-      this.warn("RXRAFT_STATES_DIFFER", `${core.id}: ${describeDifference(difference, core.id)}`);
+    this.report({ type: "StatesDiffer", ...difference, ...(this.replay.isSuspended && { isSuspended: true }) });
   }
 
   private reportIncomparable(reason: string): void {
     if (this.wasIncomparable || this.context.migrator?.hasWork === true) return; // a migration may end the cause
     this.wasIncomparable = true;
     this.report({ type: "StateNotCompared", reason });
-    this.warn("RXRAFT_NOT_COMPARED", `${this.context.resolved.core.id}: ${describeNotCompared(reason)}`);
   }
 
   private reportLackOfTime(): void {
-    const { resolved, migrator } = this.context;
-    const index = migrator?.timelessAt ?? 0;
+    const index = this.context.migrator?.timelessAt ?? 0;
     this.hasLackedTime = true;
     this.report({ type: "ActionLacksTime", index });
-    this.warn("RXRAFT_ACTION_LACKS_TIME", `${resolved.core.id}: ${describeLackOfTime(index)}`);
   }
 
   private diagnose(): string {

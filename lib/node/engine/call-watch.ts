@@ -1,5 +1,4 @@
 import { type Clock, isPromise } from "../../base/ports.js";
-import { warn } from "../../base/warning.js";
 import type { NodeId } from "../../core/entry.js";
 import type { RaftEventBody } from "../../core/events.js";
 import { describeProblem } from "../../events/problems/rules.js";
@@ -90,10 +89,7 @@ export class CallWatch {
     for (const { method, waitedMs } of this.pending)
       if (method !== null) waitedMs.set(method, (waitedMs.get(method) ?? 0) + LOOK_MS);
     const stalled = [...this.pending].flatMap(({ waitedMs }) => [...waitedMs]).find(([, ms]) => ms >= STALL_MS);
-    for (const problem of this.problems.replace(stalled === undefined ? [] : [{ method: stalled[0] }])) {
-      const [code, message] = ["RXRAFT_CALL_STALLED", describeProblem(problem)] as const;
-      warn(code, message); // nobody may watch a node that doesn't start
-      this.report({ type: "WarningRaised", term: 0, code, message });
-    }
+    for (const problem of this.problems.replace(stalled === undefined ? [] : [{ method: stalled[0] }]))
+      this.report({ type: "WarningRaised", term: 0, code: "RXRAFT_CALL_STALLED", message: describeProblem(problem) });
   }
 }

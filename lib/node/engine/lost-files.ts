@@ -1,5 +1,4 @@
 import { StorageError } from "../../base/errors.js";
-import { warn } from "../../base/warning.js";
 import { describeLostFiles } from "../../events/diagnosis.js";
 import type { NodeContext } from "./context.js";
 
@@ -28,12 +27,11 @@ export class LostFiles {
   note(problem: string): void {
     if (this.isLost || this.isClosed) return;
     const { core, loop } = this.node;
-    const [code, message] = ["RXRAFT_FILES_LOST", `${problem}: ${describeLostFiles(core.id)}`] as const;
+    const message = `${problem}: ${describeLostFiles(core.id)}`;
     this.isLost = true;
     this.withdraw();
     loop.enqueue({ type: "halt", reason: "fatalError", hasLostFiles: true });
-    loop.report({ type: "WarningRaised", term: core.term, code, message });
-    warn(code, message);
+    loop.report({ type: "WarningRaised", term: core.term, code: "RXRAFT_FILES_LOST", message });
   }
 
   /** Calls `fail`, unless lost files explain the error. A busy node meets such an error before the next check. */

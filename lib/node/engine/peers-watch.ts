@@ -1,7 +1,6 @@
 import { withoutContext } from "../../base/async-context.js";
 import { messageOf } from "../../base/errors.js";
 import type { RecoveredState } from "../../base/ports.js";
-import { warn } from "../../base/warning.js";
 import { type Configuration, isMember } from "../../core/configuration.js";
 import type { NodeId } from "../../core/entry.js";
 import { CLUSTER_PROBLEMS } from "../../events/problems/cluster-rules.js";
@@ -101,9 +100,7 @@ export class PeersWatch {
   private report(edits: readonly Finding[]): void {
     const { core, loop } = this.node;
     const { warning } = CLUSTER_PROBLEMS[CODE];
-    for (const message of this.problems.replace(edits).map(describeProblem)) {
-      warn(warning, message);
+    for (const message of this.problems.replace(edits).map(describeProblem))
       loop.report({ type: "WarningRaised", term: core.term, code: warning, message });
-    }
   }
 }

@@ -3,7 +3,7 @@ import { homedir } from "node:os";
 import { join, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
 import { ConfigError, messageOf } from "../../base/errors.js";
-import { warn as warnProcess } from "../../base/warning.js";
+import { printWarning, type Warn } from "../../base/warning.js";
 
 /**
  * Checks a path that a user has given, and returns the path to open. A second call with the result changes nothing.
@@ -12,7 +12,7 @@ import { warn as warnProcess } from "../../base/warning.js";
  * the path exists in a folder that is really named `~`, that one wins: a node must not start empty beside its data.
  * @throws {ConfigError} that names `option`, if `given` is no path, or if a shell should have expanded it and nothing is there.
  */
-export function userPath(option: string, given: unknown, warn = warnProcess): string {
+export function userPath(option: string, given: unknown, warn: Warn = printWarning): string {
   const path = textOf(option, given);
   const isInHome = (process.platform === "win32" ? /^~([/\\]|$)/ : /^~(\/|$)/).test(path);
   if (isInHome && !existsSync(path)) return join(home(option, path), path.slice(1));

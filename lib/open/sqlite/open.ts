@@ -1,4 +1,5 @@
 import { join } from "node:path";
+import { noop } from "rxjs";
 import { defaultCommandCodec } from "../../base/codec/index.js";
 import type { Codec } from "../../base/ports.js";
 import { userPath } from "../../node/storage/user-path.js";
@@ -45,7 +46,7 @@ export async function openDatabaseIn<T extends DatabaseTransactions<Orm>, Q, Orm
   checkOptions(options);
   const { migrations, transactions = {}, orm, timerMigrations = {}, pureQueries = false } = options;
   const program = { migrations: [...migrations], transactions, orm, timerMigrations, pureQueries };
-  directory ??= join(userPath("dataDir", options.node.dataDir), "state");
+  directory ??= join(userPath("dataDir", options.node.dataDir, noop), "state"); // the node warns of an odd path
   const machine = new SqliteMachine({ driver: loadDriver(), directory, program, clock: clockOf(options.node) });
   const { commandCodec = defaultCommandCodec() } = options.node;
   const kind = databaseKind<ActionOf<T>>(machine, program, commandCodec as Codec<SessionCommand<ActionOf<T>>>);

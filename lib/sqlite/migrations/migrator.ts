@@ -4,10 +4,8 @@ import { fieldsOf } from "../../base/fields.js";
 import { judge } from "../../base/retry-rules.js";
 import { limitsOf } from "../../base/limits.js";
 import { pause } from "../../base/waits.js";
-import { warn } from "../../base/warning.js";
 import { isRestoredIndex } from "../../core/restored.js";
 import { NO_QUERY } from "../../node/engine/calls/reads.js";
-import { warnerOf } from "../../events/warnings.js";
 import { isRoomier } from "../disk/admission.js";
 import type { Host } from "../../store/kind.js";
 import type { MemberProgram } from "../base/program.js";
@@ -169,8 +167,7 @@ export class SqliteMigrator {
       );
     if (ok !== true) return;
     this.warnOfTimers(version, timers);
-    for (const hazard of hazards)
-      warnerOf(this.parts.host.stream)("RXRAFT_SQL_HAZARD", `after migration ${version}, ${hazard}`);
+    for (const hazard of hazards) this.parts.host.warn("RXRAFT_SQL_HAZARD", `after migration ${version}, ${hazard}`);
   }
 
   private get awaitsVersions(): boolean {
@@ -183,7 +180,7 @@ export class SqliteMigrator {
     const { node } = this.parts.host;
     this.delayed = version;
     const { delay } = this;
-    if (delay !== null) warnerOf(this.parts.host.stream)("RXRAFT_SQLITE_VERSIONS_DIFFER", `${node.id}: ${delay}`);
+    if (delay !== null) this.parts.host.warn("RXRAFT_SQLITE_VERSIONS_DIFFER", `${node.id}: ${delay}`);
     this.parts.onChange();
   }
 
@@ -193,7 +190,6 @@ export class SqliteMigrator {
     if (onlyAdds(program.migrations[version - 1] ?? "")) return;
     const message = `migration ${version} leaves the actions of waiting timers and wills (${count}) as they are, and the new code will get them. To rewrite or drop them, give it \`timerMigrations.${version}\` before it runs, or else add a further migration. If they still fit, let that function return its argument`;
     host.comparer.report({ type: "TimersNotMigrated", version, count, message });
-    warn("RXRAFT_TIMERS_NOT_MIGRATED", message);
   }
 
   private refuse(version: number, error: unknown): void {
@@ -204,7 +200,6 @@ export class SqliteMigrator {
   private fail(version: number, message: string): void {
     this.failed = { version, message };
     this.parts.host.comparer.report({ type: "MigrationFailed", version, reason: "threw", message });
-    warn("RXRAFT_MIGRATION_FAILED", message);
     this.parts.onChange();
   }
 

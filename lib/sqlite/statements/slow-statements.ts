@@ -1,4 +1,3 @@
-import type { Warn } from "../../base/warning.js";
 import type { NodeInternals } from "../../events/internals.js";
 import { redacted } from "../text/redacted.js";
 
@@ -9,7 +8,7 @@ const PERIOD = { ms: 600_000, maxWarnings: 20 };
 
 type Kind = "statement" | "transaction";
 type Text = string | readonly string[];
-type TimedNode = Pick<NodeInternals, "clock" | "problems" | "stream">;
+type TimedNode = Pick<NodeInternals, "clock" | "problems" | "stream" | "warn">;
 
 /**
  * Times the application's SQL, and names what has blocked the member.
@@ -18,15 +17,15 @@ type TimedNode = Pick<NodeInternals, "clock" | "problems" | "stream">;
  * comments.
  */
 export class SlowStatements {
-  private audience: { readonly node: TimedNode; readonly warn: Warn } | null = null;
+  private node: TimedNode | null = null;
   private readonly named = new Set<string>();
   private periodEndsAt = -Infinity;
   /** The sum for all slow work so far. */
   private slowMs = 0;
 
   /** Nothing is timed before this call. */
-  reportTo(node: TimedNode, warn: Warn): void {
-    this.audience = { node, warn };
+  reportTo(node: TimedNode): void {
+    this.node = node;
   }
 
   /** @param text of a statement, whole or as a template; or the name of a transaction. */
@@ -41,23 +40,23 @@ export class SlowStatements {
 
   /** With `noteEnd`, this times the statements of a write without allocating a closure for each. */
   get now(): number {
-    return this.audience?.node.clock.now() ?? 0;
+    return this.node?.clock.now() ?? 0;
   }
 
   noteEnd(kind: Kind, text: Text, startedAt: number, slowMsAtStart = this.slowMs): void {
-    const { audience, now } = this;
+    const { node, now } = this;
     const ms = now - startedAt;
-    if (audience === null || ms < WARNING_MS) return;
-    const { runningState, nodeId } = audience.node.stream.fold.current;
+    if (node === null || ms < WARNING_MS) return;
+    const { runningState, nodeId } = node.stream.fold.current;
     if (runningState !== "running") return;
-    if (ms >= PROBLEM_MS) audience.node.problems.raise("slowStatement");
+    if (ms >= PROBLEM_MS) node.problems.raise("slowStatement");
     // A transaction is named only if its slow statements don't explain its time.
     const unexplainedMs = ms - (this.slowMs - slowMsAtStart);
     this.slowMs = slowMsAtStart + ms;
     const whole = [text].flat().join("?");
     const name = kind === "statement" ? redacted(whole) : whole;
     if (unexplainedMs >= WARNING_MS && this.admit(name, now))
-      audience.warn(
+      node.warn(
         "RXRAFT_SLOW_STATEMENT",
         `a ${kind} has blocked ${nodeId} for ${Math.round(ms)} ms, so add an index or split the work: ${name}`,
       );

@@ -5,7 +5,6 @@ import type { CallSignal } from "../../base/ports.js";
 import { pause } from "../../base/waits.js";
 import type { LogIndex } from "../../core/entry.js";
 import { aborted } from "../../events/operators.js";
-import { warnerOf } from "../../events/warnings.js";
 import { NO_QUERY } from "../../node/engine/calls/reads.js";
 import { ENTRY_MS, type PipeService, type Unstarted } from "../coordination/pipes/pipe-service.js";
 import { diagnosisOf } from "../coordination/retrying.js";
@@ -71,7 +70,7 @@ async function startPipe(pipes: PipeService, settings: PipeSettings, signal: Cal
       // Without a leader there are no transitions either.
       const isNews: boolean =
         !hasWarned && (hasFailed || clock.now() >= warnAt) && node.metrics.value.leaderId !== null;
-      if (isNews) warnerOf(pipes.internals.stream)("RXRAFT_PIPE_WAITS", message);
+      if (isNews) pipes.internals.warn("RXRAFT_PIPE_WAITS", message);
       hasWarned ||= isNews;
     }
     await pause(hasFailed ? settings.retryDelayMs((failures += 1)) : RETRY_MS, clock, signal);

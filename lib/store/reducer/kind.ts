@@ -1,7 +1,6 @@
 import { msgpackCodec } from "../../base/codec/index.js";
 import { PROTOTYPE_FORMAT } from "../../base/formats.js";
 import type { Codec } from "../../base/ports.js";
-import { warnerOf } from "../../events/warnings.js";
 import type { Host, StoreKind, StoreMember } from "../kind.js";
 import { sessionCodec } from "../sessions/session-codec.js";
 import { ReducerMigrator } from "./migrator.js";
@@ -25,8 +24,7 @@ export function reducerKind<S, A>(machine: ReducerMachine<S, A>, actionCodec: Co
 function memberOf<S, A>(host: Host, machine: ReducerMachine<S, A>, actionCodec: Codec<A>): StoreMember<S, A> {
   const { evolution, held } = machine;
   const { version = 0, stateCodec } = evolution.program;
-  machine.warn = warnerOf(host.stream);
-  held.bugs.stream = host.stream;
+  machine.warn = host.warn;
   return {
     gate: evolution.isLogged ? new ReducerMigrator(host, machine as ReducerMachine<unknown, unknown>).asGate() : null,
     write: null,

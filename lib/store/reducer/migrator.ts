@@ -181,7 +181,7 @@ export class ReducerMigrator implements Migrator {
         (versions[id] ?? Math.max(this.startVersion, comparer.agreed.machine)) < version,
     );
     if (older.length === 0) return;
-    comparer.raiseWarning(
+    this.host.warn(
       "RXRAFT_VERSION_OF_MISSING",
       `${nodeId} has \`version: ${version}\` without \`versionOf\`, while an older version seems to run on ${older.join(", ")}. Its first action stops the older members until they are upgraded, and you can't roll back then. Add \`versionOf\`, and let it return the old version for the actions that have not changed`,
     );
@@ -245,7 +245,6 @@ export class ReducerMigrator implements Migrator {
       : "ignores its option `initial`, because the cluster began with another";
     const message = `${node.metrics.value.nodeId} ${problem}. To change the shape of the state, raise \`version\` above ${this.version ?? 0}, and add a migration. ${START_AFRESH}`;
     comparer.report({ type: "InitialIgnored", message });
-    comparer.warn("RXRAFT_INITIAL_IGNORED", message);
   }
 
   /** Says why the pending migration must not run; null if no timer would reach the new reducer unchecked. */
@@ -325,9 +324,7 @@ export class ReducerMigrator implements Migrator {
   }
 
   private reportFailure(version: number, reason: TrialFailure["reason"], message: string): void {
-    const { comparer } = this.host;
-    comparer.report({ type: "MigrationFailed", version, reason, message });
-    comparer.warn("RXRAFT_MIGRATION_FAILED", message);
+    this.host.comparer.report({ type: "MigrationFailed", version, reason, message });
   }
 
   /** A program with a later migration has the `initial` of a later shape, by which no member should judge its own. */

@@ -1,6 +1,7 @@
 import { decodeFrozenAtOnce, msgpackCodec } from "../../base/codec/index.js";
 import { BUFFER_FORMAT, PROTOTYPE_FORMAT } from "../../base/formats.js";
 import type { Committed } from "../../base/ports.js";
+import type { Warn } from "../../base/warning.js";
 import type { LogId, LogIndex } from "../../core/entry.js";
 import { BugWarnings } from "../bug-warnings.js";
 import { Contexts, type ReducerContext, TIMER_BYTES } from "../context.js";
@@ -13,7 +14,7 @@ import { checkedState, synchronous } from "./checked-state.js";
 import type { Evolution, Program } from "./evolution.js";
 import type { Reduced, StoreEntry } from "./replicated-machine.js";
 import { type Begun, TransitionRecorder } from "./transition-recorder.js";
-import type { StateGuard } from "./unchecked-state.js";
+import { StateGuard } from "./unchecked-state.js";
 
 export interface ReducerOptions<S, A> extends Program<S, A> {
   readonly result?: ((state: S, action: A, previous: S) => unknown) | undefined;
@@ -37,13 +38,16 @@ export class ReducerState<S, A> {
   readonly recorder = new TransitionRecorder<S, A>(() => this.frozenState());
   readonly resultCodec = msgpackCodec<unknown>();
   readonly exceptions = new RecentExceptions();
-  readonly bugs = new BugWarnings(() => this.evolution.formOf().isFrozen);
+  readonly bugs: BugWarnings;
+  private readonly guard: StateGuard;
 
   constructor(
     readonly options: ReducerOptions<S, A>,
     readonly evolution: Evolution<S, A>,
-    private readonly guard: StateGuard,
+    warn: Warn,
   ) {
+    this.bugs = new BugWarnings(warn, () => evolution.formOf().isFrozen);
+    this.guard = new StateGuard(warn);
     this.state = options.initial;
   }
 

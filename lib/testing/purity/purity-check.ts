@@ -2,7 +2,7 @@ import type { Comparable } from "../../base/comparable.js";
 import { DivergedError, messageOf } from "../../base/errors.js";
 import { fieldsOf } from "../../base/fields.js";
 import type { Committed } from "../../base/ports.js";
-import { warn } from "../../base/warning.js";
+import { printWarning } from "../../base/warning.js";
 import { parsePattern } from "../../base/codec/path.js";
 import { shortened } from "../../node/comparison/messages.js";
 import { preview } from "../../node/comparison/preview.js";
@@ -98,7 +98,7 @@ export class PurityCheck {
     if (this.#reportedPaths.has(path) || this.#reportedPaths.size >= MAX_REPORTED_PATHS) return;
     this.#reportedPaths.add(path);
     if (this.isStrict) this.fail(new DivergedError(message));
-    else warn("RXRAFT_STATES_DIFFER", message);
+    else printWarning("RXRAFT_STATES_DIFFER", message);
   }
 
   /** The first member that applies an action decides for all. */
@@ -115,7 +115,7 @@ export class PurityCheck {
     } catch (error) {
       this.#credit = -MAX_CREDIT; // a `stateCodec` may have encoded megabytes in vain
       if (this.isStrict && !this.#hasWarnedOfExcuse)
-        warn("RXRAFT_STATES_UNCHECKED", `the state of ${run.id} can't be compared: ${messageOf(error)}`);
+        printWarning("RXRAFT_STATES_UNCHECKED", `the state of ${run.id} can't be compared: ${messageOf(error)}`);
       this.#hasWarnedOfExcuse = true;
       return null; // `metrics.comparison` has the reason, too
     }

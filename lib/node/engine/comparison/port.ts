@@ -55,8 +55,7 @@ type ReportedKind =
   | "TimersNotMigrated"
   | "InitialIgnored"
   | "ChangedOver"
-  | "TransactionDiverged"
-  | "WarningRaised";
+  | "TransactionDiverged";
 
 /** An event without the term, which the engine adds. */
 export type Report = { [K in ReportedKind]: { readonly type: K } & EventBodies[K] }[ReportedKind];

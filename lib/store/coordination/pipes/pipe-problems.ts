@@ -2,7 +2,6 @@ import { calendarOf } from "../../../base/calendar.js";
 import type { PipeStatus } from "../../../core/application-events.js";
 import { findingOf, isBehind, isNearlyFull, PIPE_DELAY_MS, PIPE_MS } from "../../../events/problems/pipe-rules.js";
 import { describeProblem, problemOf } from "../../../events/problems/rules.js";
-import { warnerOf } from "../../../events/warnings.js";
 import { NO_QUERY } from "../../../node/engine/calls/reads.js";
 import { STAND_IN } from "../wait-after-recovery.js";
 import { lockOfPipe } from "./commands.js";
@@ -100,7 +99,7 @@ export class PipeProblems {
       internals.problems.raise("pipeOverflow", findingOf(pipe));
     } else if (watched.isBehind && !wasBehind) {
       const problem = problemOf("pipeBehind", internals.stream.fold.current.nodeId, findingOf(pipe));
-      warnerOf(internals.stream)("RXRAFT_PIPE_BACKLOG", describeProblem(problem));
+      internals.warn("RXRAFT_PIPE_BACKLOG", describeProblem(problem));
     } else if (watched.sinceLossMs !== null) watched.sinceLossMs += elapsedMs;
     watched.missed = pipe.missed;
     if (watched.isBehind || (watched.sinceLossMs ?? 0) < PIPE_MS.afterLoss) return;
