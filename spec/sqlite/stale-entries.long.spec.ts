@@ -1,7 +1,7 @@
 import { serialize } from "node:v8";
 import { JudgedBatch } from "../../lib/store/sessions/judged-batch.js";
 import type { Basis } from "../../lib/store/sessions/basis.js";
-import { LinearizabilityError } from "../../lib/testing/index.js";
+import { LinearizabilityError } from "../../lib/testing/linearizability.js";
 import { simulateDatabases } from "./simulation/simulate.js";
 import { describeWithSqlite } from "./support.js";
 

@@ -1,7 +1,7 @@
 import { inspect } from "node:util";
 import { parentPort } from "node:worker_threads";
 import { InvariantViolation } from "../../../lib/testing/invariants.js";
-import { LinearizabilityError } from "../../../lib/testing/index.js";
+import { LinearizabilityError } from "../../../lib/testing/linearizability.js";
 import { SimulationError, type SimulationResult } from "../../../lib/testing/simulate.js";
 import type { FaultName } from "../../../lib/testing/simulation/faults.js";
 import { shrink } from "../simulation/simulate.js";

@@ -1,5 +1,5 @@
-import { assertLinearizable, checkLinearizable } from "../../../lib/testing/linearizability.js";
-import type { Call, Model } from "../../../lib/testing/index.js";
+import { assertLinearizable, type Call, checkLinearizable } from "../../../lib/testing/linearizability.js";
+import type { Model } from "../../../lib/testing/index.js";
 import { keyValueModel } from "../../system/simulation/key-value-model.js";
 import { type KeyValueCall, linearizableHistory, parseHistory } from "./histories.js";
 

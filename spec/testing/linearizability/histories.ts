@@ -1,5 +1,6 @@
 import { Random } from "../../../lib/core/random.js";
-import type { Call, Model, Outcome } from "../../../lib/testing/index.js";
+import type { Model } from "../../../lib/testing/index.js";
+import type { Call, Outcome } from "../../../lib/testing/linearizability.js";
 import type {
   KeyValueExpectation,
   KeyValueOperation,

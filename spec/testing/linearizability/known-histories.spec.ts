@@ -1,5 +1,4 @@
-import { assertLinearizable, checkLinearizable } from "../../../lib/testing/linearizability.js";
-import { LinearizabilityError } from "../../../lib/testing/index.js";
+import { assertLinearizable, checkLinearizable, LinearizabilityError } from "../../../lib/testing/linearizability.js";
 import { keyValueModel } from "../../system/simulation/key-value-model.js";
 import { hasLinearizableOrder, parseHistory } from "./histories.js";
 
