@@ -388,7 +388,7 @@ function foldLeadership(draft: MetricsDraft, event: RaftEventBody, at: number): 
  * Returns this node's leadership after an event, as a frozen object. Returns the same object if the event changes
  * nothing.
  */
-export function reduceLeadership(leadership: Leadership | null, event: RaftEventBody, at: number): Leadership | null {
+function reduceLeadership(leadership: Leadership | null, event: RaftEventBody, at: number): Leadership | null {
   switch (event.type) {
     case "LeadershipAcquired": {
       const { term, noopIndex } = event;

@@ -1,3 +1,4 @@
+import type { Propose } from "../../lib/base/node-hook.js";
 import { expectTypeOf } from "expect-type";
 import { firstValueFrom, of } from "rxjs";
 import {
@@ -30,7 +31,8 @@ async function dispatchTwice<R>(cluster: TestCluster<ReplicatedStore<number, num
   const leader = await cluster.leader();
   const follower = defined(cluster.members.find((member) => member !== leader));
   await follower.dispatch(0);
-  const propose = jest.spyOn(follower.node, "propose");
+  const propose = jest.fn<ReturnType<Propose>, Parameters<Propose>>();
+  follower.node.internals.tracer = (command, options, next) => propose.mockImplementation(next)(command, options);
   cluster.network.intercept((_from, _to, message) => (message.type === "forwardReply" ? "drop" : "deliver"));
   const outcome = outcomeOf(follower.dispatch(count));
   await cluster.advance(100);

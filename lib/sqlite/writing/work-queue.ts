@@ -41,12 +41,9 @@ export interface Pending {
   reject(error: unknown): void;
 }
 
-export interface QueueBounds {
+interface QueueParts {
   readonly maxPendingProposals: number;
   readonly maxPendingBytes: number;
-}
-
-interface QueueParts extends QueueBounds {
   readonly clock: Clock;
   /** True if the member has been working through its items since that time. */
   readonly isBusySince: (time: number) => boolean;

@@ -55,6 +55,7 @@ describe("the administration over HTTP", () => {
   it("GET /members lists the members with address, role and progress", async () => {
     expect(await http.json("/members")).toEqual({
       node: "a",
+      peers: {},
       role: "leader",
       term: 1,
       leader: { id: "a", address: "h:1", http: null },

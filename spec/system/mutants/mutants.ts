@@ -514,7 +514,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "starts a slot without another look at its lease",
     file: "lib/store/jobs/on-schedule.ts",
-    edits: [["check: () => lease?.check(),", "check: () => undefined,"]],
+    edits: [["check: () => lease.check(),", "check: () => undefined,"]],
     circumstances: BUSY_APPLICATIONS,
     expectedFailure: /a job starts only while the lease is valid/,
   },
