@@ -1,7 +1,7 @@
 import { noop } from "rxjs";
 import type { Codec, StateMachine } from "../base/ports.js";
 import { onDiskInParts } from "../node/engine/databases/on-disk.js";
-import type { Host, StoreKind, StoreMember } from "../store/kind.js";
+import type { Host, StoreKind } from "../store/kind.js";
 import { type Reduced, shortenedForKey } from "../store/reducer/replicated-machine.js";
 import { ActionGaps } from "../store/sessions/action-gaps.js";
 import { Refusals } from "../store/sessions/refusals.js";
@@ -12,14 +12,10 @@ import { actionCodec, callOf, newCallOf, outcomeCodec, valueCodec } from "./entr
 import { isKind } from "./entries/effects.js";
 import { actionIn } from "./entries/transitions.js";
 import type { SqliteMachine } from "./machine.js";
+import type { SqliteMember } from "./store.js";
 import { isSqlBatch } from "./writing/trial/sql-batch.js";
 
-/** What `SqliteStore` needs beyond that which every store needs. */
-export interface SqliteMember<A> extends StoreMember<SqliteState, A> {
-  readonly database: DatabaseMember;
-  readonly machine: SqliteMachine;
-  readonly program: MemberProgram;
-}
+type Member<A> = SqliteMember<A> & { readonly database: DatabaseMember };
 
 /**
  * The kind of store that `openDatabase` opens. Its callers dispatch actions of the type `A`, and its machine gets the
@@ -29,7 +25,7 @@ export function databaseKind<A>(
   machine: SqliteMachine,
   program: MemberProgram,
   commandCodec: Codec<SessionCommand<A>>,
-): StoreKind<SqliteState, A, SqliteMember<A>> {
+): StoreKind<SqliteState, A, Member<A>> {
   return {
     machine: onDiskInParts(machine, machine) as StateMachine<A, Reduced, void, SqliteState>,
     inLog: {
@@ -53,7 +49,7 @@ export function databaseKind<A>(
   };
 }
 
-function memberOf<A>(host: Host, machine: SqliteMachine, program: MemberProgram): SqliteMember<A> {
+function memberOf<A>(host: Host, machine: SqliteMachine, program: MemberProgram): Member<A> {
   const database = new DatabaseMember({ host, machine, program });
   return {
     database,

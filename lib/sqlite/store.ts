@@ -13,10 +13,11 @@ import {
 import { inSubscriberContext } from "../base/context-operators.js";
 import { type Applied, type CallOptions, READ_OPTIONS, type ReadOptions } from "../base/call.js";
 import { ConfigError } from "../base/errors.js";
-import { limitsOf } from "../base/limits.js";
+import { type Limits, limitsOf } from "../base/limits.js";
 import { guarded } from "../events/guard.js";
 import type { Connected, StoreSettings } from "../store/connect.js";
 import type { Dispatched, DispatchOptions } from "../store/interface.js";
+import type { StoreMember } from "../store/kind.js";
 import type { NoQueries } from "../store/queries/interface.js";
 import { shortRefusal } from "../store/sessions/refusals.js";
 import { iterable } from "../events/iteration.js";
@@ -25,8 +26,15 @@ import type { UserOptions } from "../store/user-option.js";
 import { isKind } from "./entries/effects.js";
 import { newCallOf } from "./entries/calls.js";
 import type { PlainSql, StoreCalls } from "./base/plain-sql.js";
-import type { SqliteMember } from "./kind.js";
-import type { ActionOf, AnyTransactions, ArgumentsOf, DatabaseTransactions, Sql, SqliteState } from "./base/program.js";
+import type {
+  ActionOf,
+  AnyTransactions,
+  ArgumentsOf,
+  DatabaseTransactions,
+  MemberProgram,
+  Sql,
+  SqliteState,
+} from "./base/program.js";
 import { asTransactionRefused } from "./base/refusal.js";
 import { actionIn } from "./entries/transitions.js";
 
@@ -51,6 +59,22 @@ export type DatabaseStore<T extends AnyTransactions = DatabaseTransactions, Q = 
     /** @hidden Only the compiler knows this field. `pipeTransitions` takes the types of the results from it. */
     readonly "~results"?: { readonly [Name in keyof T]: ReturnType<T[Name]> };
   };
+
+/**
+ * What this store needs of `databaseKind` beyond what every store needs. It doesn't name `DatabaseMember` and
+ * `SqliteMachine`, because users would then need the types of the driver.
+ */
+export interface SqliteMember<A> extends StoreMember<SqliteState, A> {
+  readonly program: MemberProgram;
+  readonly machine: { readonly sql: Sql; readonly isOpen: boolean };
+  readonly database: {
+    readonly isWaiting: boolean;
+    readonly changes: Observable<void>;
+    check(): void;
+    whenMigrated(limits: Limits): Promise<void>;
+    migrate(version: number, limits: Limits): Promise<void>;
+  };
+}
 
 /**
  * A SQLite database as a store. An action is the name of a transaction and its arguments, and `state` has only the
@@ -123,7 +147,7 @@ export class SqliteStore<T extends AnyTransactions = DatabaseTransactions, Q = N
 
   /** Emits the answer of this member's database, and again whenever it changes. Is guarded and ends like `state`. */
   live<A>(query: (sql: Sql) => A): Observable<A> {
-    const answers = merge(this.sqlite.machine.current, this.sqlite.database.changes).pipe(
+    const answers = merge(this.sqlite.current, this.sqlite.database.changes).pipe(
       inSubscriberContext,
       concatMap(() => this.answerNow(query)),
       distinctUntilChanged<A>(isDeepStrictEqual),
@@ -163,7 +187,7 @@ export class SqliteStore<T extends AnyTransactions = DatabaseTransactions, Q = N
     try {
       return [query(machine.sql)];
     } catch (error) {
-      if (database.needsMigration(error)) return [];
+      if (this.sqlite.needsMigration(error)) return [];
       throw error;
     }
   }

@@ -262,7 +262,7 @@ describe("an open port", () => {
   beforeEach(() => (warnings = jest.spyOn(process, "emitWarning").mockImplementation()));
   afterEach(() => warnings.mockRestore());
 
-  it("is a process warning, but only the first time that it opens", async () => {
+  it("is a process warning each time that it opens", async () => {
     const exposure = new BehaviorSubject<string | null>(null);
     const transport = Object.assign(new MemoryNetwork().transport(), { exposure });
     const node = { id: "a", peers: { a: "" }, storage: new MemoryStorage(), transport };
@@ -270,9 +270,12 @@ describe("an open port", () => {
     cleanups.push(() => store.stop());
     expect(warnings).not.toHaveBeenCalled();
     for (const address of ["0.0.0.0:7101", null, "0.0.0.0:7101"]) exposure.next(address);
-    expect(warnings.mock.calls).toEqual([
-      [expect.stringContaining("the Raft port of a at 0.0.0.0:7101 is open"), { code: "RXRAFT_PORT_EXPOSED" }],
-    ]);
+    await store.read();
+    const warning = [
+      expect.stringContaining("the Raft port of a at 0.0.0.0:7101 is open"),
+      { code: "RXRAFT_PORT_EXPOSED" },
+    ];
+    expect(warnings.mock.calls).toEqual([warning, warning]);
   });
 
   it.each([
