@@ -61,7 +61,7 @@ function contextCapturer(): () => AsyncContext {
       return { runInAsyncScope: (work, self, ...args) => run(() => work.apply(self, args)) };
     };
   }
-  // On Node.js 20, `AsyncLocalStorage.snapshot()` costs many times as much.
+  // `AsyncLocalStorage.snapshot()` costs many times as much.
   class Resource extends hooks.AsyncResource {
     /** Tells test runners that this is no open handle. */
     hasRef(): boolean {

@@ -32,7 +32,7 @@ export interface HttpResponse {
   cancel(): void;
 }
 
-/** In Node.js 20, a call with `fetch` takes much more CPU time than one with `node:http`. */
+/** In Node.js, a call with `fetch` takes several times more CPU time than one with `node:http`. */
 export function request(url: string, options: HttpRequest, open?: OpenRequest): Promise<HttpResponse> {
   return (isPage() && open === undefined ? undefined : requestWithNode(url, options, open)) ?? withFetch(url, options);
 }
