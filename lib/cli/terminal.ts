@@ -1,3 +1,4 @@
+import { styleText } from "node:util";
 import { printable } from "../base/printable.js";
 import { unlessAborted } from "../base/waits.js";
 
@@ -42,32 +43,30 @@ export function createTerminal(output: Output, env: Environment): Terminal {
   };
 }
 
-export type Tone = "plain" | "dim" | "bold" | "good" | "notice" | "bad" | "blue" | "magenta" | "cyan";
+const FORMATS = {
+  dim: "dim",
+  bold: "bold",
+  good: "green",
+  notice: "yellow",
+  bad: "red",
+  blue: "blue",
+  magenta: "magenta",
+  cyan: "cyan",
+} as const;
+
+export type Tone = "plain" | keyof typeof FORMATS;
 
 /** Makes a text `printable`, and may colour it. */
 export type Style = (tone: Tone, text: string) => string;
 
-/** The escape codes that switch a tone on and off. */
-const CODES: Readonly<Record<Exclude<Tone, "plain">, readonly [on: number, off: number]>> = {
-  dim: [2, 22],
-  bold: [1, 22],
-  good: [32, 39],
-  notice: [33, 39],
-  bad: [31, 39],
-  blue: [34, 39],
-  magenta: [35, 39],
-  cyan: [36, 39],
-};
-
 export const plainStyle: Style = (_, text) => printable(text);
 
-export const colourStyle: Style = (tone, text) => {
-  if (tone === "plain") return printable(text);
-  const [on, off] = CODES[tone];
-  return `\u001b[${on}m${printable(text)}\u001b[${off}m`;
-};
+export const colourStyle: Style = (tone, text) =>
+  tone === "plain" ? printable(text) : styleText(FORMATS[tone], printable(text), { validateStream: false });
 
-const COLOUR = new RegExp(`(\u001b\\[(?:${Object.values(CODES).flat().join("|")})m)`);
+/** The escape codes that switch `FORMATS` on and off. */
+// eslint-disable-next-line no-control-regex -- colours are control characters
+const COLOUR = /(\u001b\[(?:1|2|22|3[1-69])m)/;
 
 function printableAroundColours(text: string): string {
   // `split` puts the separators at the odd positions.

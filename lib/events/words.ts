@@ -18,8 +18,7 @@ export function some(count: number, noun: string): string {
 
 /** "a", "a and b", or "a, b and c". */
 export function list(names: Iterable<string>): string {
-  const all = [...names];
-  return all.length < 2 ? all.join("") : `${all.slice(0, -1).join(", ")} and ${all.at(-1) as string}`;
+  return new Intl.ListFormat("en-GB").format(names);
 }
 
 export function ms(duration: number): string {
