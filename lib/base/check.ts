@@ -1,4 +1,5 @@
 import { ConfigError, type ConfigProblem } from "./errors.js";
+import { fieldsOf } from "./fields.js";
 
 /** The allowed values of an option, and its default. */
 export interface Rule<T> {
@@ -8,12 +9,15 @@ export interface Rule<T> {
   readonly default: T;
 }
 
+export type Rules = Readonly<Record<string, Rule<unknown>>>;
+
 /** What `checked` returns for a table of rules. */
-export type Checked<Rules> = { readonly [K in keyof Rules]: Rules[K] extends Rule<infer T> ? T : never };
+export type Checked<R> = { readonly [K in keyof R]: R[K] extends Rule<infer T> ? T : never };
 
 /**
  * Checks options against a table of rules, and returns them with their defaults.
  * @param otherProblems problems of the other arguments, to be reported in the same error.
+ * @param path for nested options, the name of the option that contains them.
  * @throws {ConfigError} that lists every unknown name and every wrong value.
  * @example
  * const { concurrency, onError } = checked(options, {
@@ -21,21 +25,35 @@ export type Checked<Rules> = { readonly [K in keyof Rules]: Rules[K] extends Rul
  *   onError: oneOf(["throw", "emit"], "throw"),
  * });
  */
-export function checked<Rules extends Readonly<Record<string, Rule<unknown>>>>(
+export function checked<R extends Rules>(
   options: unknown,
-  rules: Rules,
+  rules: R,
   otherProblems: readonly ConfigProblem[] = [],
-): Checked<Rules> {
-  const problems = unknownOptions(options, Object.keys(rules));
-  const settings: Record<string, unknown> = {};
-  for (const [option, { allowed, accepts, default: fallback }] of Object.entries(rules)) {
-    const value = (options as Readonly<Record<string, unknown>> | null)?.[option];
-    if (value !== undefined && !accepts(value)) problems.push({ option, value, allowed });
-    settings[option] = value === undefined ? fallback : value;
-  }
+  path?: string,
+): Checked<R> {
+  const problems = unknownOptions(options, Object.keys(rules), path);
+  const settings = settingsOf(options, rules, problems, path);
   problems.push(...otherProblems);
   if (problems.length > 0) throw new ConfigError(problems);
-  return settings as Checked<Rules>;
+  return settings;
+}
+
+/** Like `checked`, but it ignores names without a rule. A wrong value is added to `problems`, and gets its default. */
+export function settingsOf<R extends Rules>(
+  options: unknown,
+  rules: R,
+  problems: ConfigProblem[],
+  path?: string,
+): Checked<R> {
+  const settings: Record<string, unknown> = {};
+  for (const [name, { allowed, accepts, default: fallback }] of Object.entries(rules)) {
+    const value = fieldsOf(options)[name];
+    if (fallback !== undefined) settings[name] = fallback;
+    if (value === undefined) continue;
+    if (accepts(value)) settings[name] = value;
+    else problems.push({ option: path === undefined ? name : `${path}.${name}`, value, allowed });
+  }
+  return settings as Checked<R>;
 }
 
 export function rule<T>(allowed: string, accepts: (value: unknown) => boolean, fallback: T): Rule<T> {
@@ -62,6 +80,10 @@ export function whole<T extends number | undefined>(
 
 export function positive(fallback: number): Rule<number> {
   return rule("a number above 0", (value) => typeof value === "number" && value > 0, fallback);
+}
+
+export function flag(fallback: boolean): Rule<boolean> {
+  return rule("true or false", (value) => typeof value === "boolean", fallback);
 }
 
 export function oneOf<const T extends string>(values: readonly T[], fallback: T): Rule<T> {

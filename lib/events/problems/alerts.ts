@@ -13,7 +13,7 @@ import {
   timer,
 } from "rxjs";
 import { MAX_TIMER_MS } from "../../base/call.js";
-import { checked, rule, whole } from "../../base/check.js";
+import { checked, flag, whole } from "../../base/check.js";
 import { printWarning } from "../../base/warning.js";
 import type { Problem } from "../../core/problem.js";
 import { AlertGroups, type GroupedAlert } from "./alert-groups.js";
@@ -68,7 +68,7 @@ export function toAlerts(options: AlertOptions = {}): OperatorFunction<AlertSour
   const { fireAfterMs, resolveAfterMs, group } = checked(options, {
     fireAfterMs: whole(range, 30_000),
     resolveAfterMs: whole(range, 60_000),
-    group: rule<boolean>("true or false", (value) => typeof value === "boolean", false),
+    group: flag(false),
   });
   return (metrics) =>
     defer(() => {

@@ -1,5 +1,5 @@
-import { refuseUnknownOptions } from "../../base/check.js";
-import { ConfigError } from "../../base/errors.js";
+import { MAX_TIMER_MS } from "../../base/call.js";
+import { checked, whole } from "../../base/check.js";
 import { HttpProblem } from "./exchange.js";
 
 /** Limits the memory and the time that clients can take up. */
@@ -63,12 +63,9 @@ export const DEFAULT_OPS_LIMITS: OpsLimits = Object.freeze({
   streamStallMs: 30_000,
 });
 
-/** The default upper bound for every limit: the longest delay that Node.js timers support. */
-const MAX_LIMIT = 2 ** 31 - 1;
-
 /**
  * Fills in the defaults, and validates the limits.
- * @param maxima upper bounds for individual limits, in place of `MAX_LIMIT`.
+ * @param maxima upper bounds for individual limits, in place of the longest delay that Node.js timers support.
  * @throws {ConfigError} listing the limits that are unknown, out of range or not integers.
  */
 export function resolveLimits<Name extends string>(
@@ -76,16 +73,10 @@ export function resolveLimits<Name extends string>(
   given: Partial<Record<Name, number | undefined>> = {},
   maxima: Partial<Record<Name, number>> = {},
 ): Record<Name, number> {
-  const names = Object.keys(defaults) as Name[];
-  refuseUnknownOptions(given, names, "limits");
-  const limits = names.map((name) => [name, given[name] ?? defaults[name]] as const);
-  const problems = limits.flatMap(([name, value]) => {
-    const maximum = maxima[name] ?? MAX_LIMIT;
-    if (Number.isInteger(value) && value >= 1 && value <= maximum) return [];
-    return [{ option: `limits.${name}`, value, allowed: `an integer from 1 to ${maximum}` }];
-  });
-  if (problems.length > 0) throw new ConfigError(problems);
-  return Object.fromEntries(limits) as Record<Name, number>;
+  const rules = Object.entries<number>(defaults).map(
+    ([name, fallback]) => [name, whole({ min: 1, max: maxima[name as Name] ?? MAX_TIMER_MS }, fallback)] as const,
+  );
+  return checked(given, Object.fromEntries(rules), [], "limits") as Record<Name, number>;
 }
 
 /** Limits the number of requests in progress and the memory for their bodies. */

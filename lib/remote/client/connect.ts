@@ -1,5 +1,5 @@
 import type { CallOptions } from "../../base/call.js";
-import { anything, checked, positive, rule, whole } from "../../base/check.js";
+import { anything, checked, flag, positive, rule, whole } from "../../base/check.js";
 import type { ConfigProblem } from "../../base/errors.js";
 import { isName, MAX_NAME } from "../../store/coordination/fields.js";
 import { newSecret, secureRandom } from "../../store/coordination/clock-and-random.js";
@@ -78,7 +78,7 @@ export async function connect(
     timeoutMs: anything(undefined), // `openRemoteStore` checks the options of a call
     signal: anything(undefined),
     presence: anything(undefined),
-    state: rule("true or false", (value) => typeof value === "boolean", true),
+    state: flag(true),
     version: whole({ min: 0 }, 0),
     name: rule(`1 to ${MAX_NAME} characters`, isName, processName()),
     requestTimeoutMs: positive(10_000),

@@ -1,3 +1,4 @@
+import { settingsOf, whole } from "../../base/check.js";
 import { ConfigError, type ConfigProblem } from "../../base/errors.js";
 
 /**
@@ -23,24 +24,20 @@ export interface SessionLimits {
   readonly maxResultsPerSession: number;
 }
 
-export const DEFAULT_SESSION_LIMITS: SessionLimits = Object.freeze({
-  sessionTimeoutMs: 300_000,
-  maxSessions: 10_000,
-  maxResultsPerSession: 1_000,
-});
+const RULES = {
+  sessionTimeoutMs: whole({ min: 1 }, 300_000),
+  maxSessions: whole({ min: 1 }, 10_000),
+  maxResultsPerSession: whole({ min: 1 }, 1_000),
+};
+
+export const DEFAULT_SESSION_LIMITS: SessionLimits = Object.freeze(settingsOf({}, RULES, []));
 
 export const LIMITS = ["sessionTimeoutMs", "maxSessions", "maxResultsPerSession"] as const;
 
 /** Fills in the defaults. @throws {ConfigError} */
 export function checkedLimits(options: Partial<SessionLimits>): SessionLimits {
-  const limits = { ...DEFAULT_SESSION_LIMITS };
   const problems: ConfigProblem[] = [];
-  for (const option of LIMITS) {
-    const value: unknown = options[option];
-    if (value === undefined) continue;
-    if (Number.isSafeInteger(value) && (value as number) >= 1) Object.assign(limits, { [option]: value });
-    else problems.push({ option, value, allowed: "a whole number of at least 1" });
-  }
+  const limits = settingsOf(options, RULES, problems);
   if (problems.length > 0) throw new ConfigError(problems);
   return limits;
 }

@@ -6,7 +6,7 @@ import type { NodeId } from "../../../core/entry.js";
 import { isRecord } from "../../../core/is-record.js";
 import { afterJoint, type MembershipChange, planChange, sizeFault } from "../../../core/membership.js";
 import type { NodeContext } from "../context.js";
-import { MEMBER_OPTIONS } from "../options.js";
+import { MEMBER_RULES } from "../options.js";
 
 /**
  * Says what is wrong with a membership change, as far as the core can't know; null if nothing is. The node of the caller
@@ -31,7 +31,9 @@ function misspeltField(change: unknown): string | null {
   const { add, nodes } = (change ?? {}) as { readonly add?: object; readonly nodes?: object };
   const problem = [
     ...unknownOptions(change, ["add", "promote", "demote", "remove", "setAddress", "voters", "learners", "nodes"]),
-    ...Object.entries({ ...add, ...nodes }).flatMap(([id, member]) => unknownOptions(member, MEMBER_OPTIONS, id)),
+    ...Object.entries({ ...add, ...nodes }).flatMap(([id, member]) =>
+      unknownOptions(member, Object.keys(MEMBER_RULES), id),
+    ),
   ].find(({ isUnknown }) => isUnknown === true);
   return problem === undefined ? null : describeProblem(problem);
 }

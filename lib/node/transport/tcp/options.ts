@@ -1,6 +1,6 @@
 import { isIP } from "node:net";
 import { isLoopback, parseAddress } from "../../../base/address.js";
-import { refuseUnknownOptions, unknownOptions } from "../../../base/check.js";
+import { refuseUnknownOptions, type Rule, settingsOf, unknownOptions, whole } from "../../../base/check.js";
 import { ConfigError, type ConfigProblem, messageOf } from "../../../base/errors.js";
 import { parseSecrets, readSecret, SECRET_RULE, type SecretSource } from "./secret.js";
 import { checkTls, readTls, type TlsSource } from "./tls.js";
@@ -73,46 +73,28 @@ export interface TcpSettings extends Required<Omit<TcpTransportOptions, "listen"
   readonly timers: Timers;
 }
 
-export const DEFAULT_TCP_OPTIONS = Object.freeze({
-  maxFrameBytes: (64 << 20) + (64 << 10),
-  maxQueueBytes: 32 << 20,
-  maxSocketBytes: 256 << 10,
-  reconnectMinMs: 50,
-  reconnectMaxMs: 1000,
-  handshakeTimeoutMs: 3000,
-  pingIntervalMs: 1000,
-  maxSilentIntervals: 3,
-  maxConnections: 256,
-}) satisfies Required<Omit<TcpTransportOptions, "listen" | "secret" | "tls">>;
+const NUMBERS = {
+  maxFrameBytes: whole({ min: 1024, max: 1 << 30 }, (64 << 20) + (64 << 10)),
+  maxQueueBytes: whole({ min: 1024, max: 2 ** 40 }, 32 << 20),
+  maxSocketBytes: whole({ min: 64 << 10, max: 1 << 30 }, 256 << 10),
+  reconnectMinMs: whole({ min: 1, max: 3_600_000 }, 50),
+  reconnectMaxMs: whole({ min: 1, max: 3_600_000 }, 1000),
+  handshakeTimeoutMs: whole({ min: 1, max: 3_600_000 }, 3000),
+  pingIntervalMs: whole({ min: 1, max: 3_600_000 }, 1000),
+  maxSilentIntervals: whole({ min: 1, max: 1000 }, 3),
+  maxConnections: whole({ min: 1, max: 65_536 }, 256),
+} satisfies Record<Exclude<keyof TcpTransportOptions, "listen" | "secret" | "tls">, Rule<number>>;
 
-/** The allowed range of each number. */
-const RANGES: Readonly<Record<keyof typeof DEFAULT_TCP_OPTIONS, readonly [number, number]>> = {
-  maxFrameBytes: [1024, 1 << 30],
-  maxQueueBytes: [1024, 2 ** 40],
-  maxSocketBytes: [64 << 10, 1 << 30],
-  reconnectMinMs: [1, 3_600_000],
-  reconnectMaxMs: [1, 3_600_000],
-  handshakeTimeoutMs: [1, 3_600_000],
-  pingIntervalMs: [1, 3_600_000],
-  maxSilentIntervals: [1, 1000],
-  maxConnections: [1, 65_536],
-};
+export const DEFAULT_TCP_OPTIONS = Object.freeze(settingsOf({}, NUMBERS, []));
 
 /** Checks the options and fills in the defaults. @throws {ConfigError} that lists all wrong options */
 export function tcpSettings(options: TcpTransportOptions): TcpSettings {
-  refuseUnknownOptions(options, ["listen", "secret", "tls", ...Object.keys(RANGES)]);
+  refuseUnknownOptions(options, ["listen", "secret", "tls", ...Object.keys(NUMBERS)]);
   const problems: ConfigProblem[] = [];
   const address = parseAddress(options.listen);
   if (address === null)
     problems.push({ option: "listen", value: options.listen, allowed: "host:port or [ipv6]:port, port 0 to 65535" });
-  const numbers: Record<keyof typeof DEFAULT_TCP_OPTIONS, number> = { ...DEFAULT_TCP_OPTIONS };
-  for (const option of Object.keys(RANGES) as (keyof typeof RANGES)[]) {
-    const value = options[option];
-    if (value === undefined) continue;
-    const [least, most] = RANGES[option];
-    if (Number.isInteger(value) && value >= least && value <= most) numbers[option] = value;
-    else problems.push({ option, value, allowed: `a whole number from ${least} to ${most}` });
-  }
+  const numbers = settingsOf(options, NUMBERS, problems);
   if (numbers.reconnectMaxMs < numbers.reconnectMinMs) {
     problems.push({
       option: "reconnectMaxMs",

@@ -37,8 +37,7 @@ export function resolveStoreLimits(given: Partial<StoreLimits> = {}): StoreLimit
     maxActionsPerMinute: 1, // lets a given value be checked; there is no default
   };
   const limits = resolveLimits(defaults, given, { maxViewBytes: 64 << 20 });
-  if (limits.maxBodyBytes >= MIN_BODY_BYTES)
-    return { ...limits, maxActionsPerMinute: given.maxActionsPerMinute ?? undefined };
+  if (limits.maxBodyBytes >= MIN_BODY_BYTES) return { ...limits, maxActionsPerMinute: given.maxActionsPerMinute };
   const allowed = `at least ${MIN_BODY_BYTES}, because clients send batches of this size; refuse large actions in \`allow\``;
   throw new ConfigError([{ option: "limits.maxBodyBytes", value: limits.maxBodyBytes, allowed }]);
 }
