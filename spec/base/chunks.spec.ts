@@ -1,6 +1,7 @@
 import fc from "fast-check";
 import { crc32 as zlibCrc32 } from "node:zlib";
-import { ByteQueue, crc32, PACE_BYTES, paced } from "../../lib/base/chunks.js";
+import { ByteQueue, PACE_BYTES, paced } from "../../lib/base/chunks.js";
+import { crc32 } from "../../lib/base/crc32.js";
 import { ListMachine } from "../support/list-machine.js";
 import { type NodeRun, outcomeOf } from "../support/memory-cluster.js";
 import { SnapshotFixture, WORDS } from "../support/snapshot-fixture.js";
@@ -206,7 +207,7 @@ describe("crc32", () => {
     expect(crc32(new TextEncoder().encode("123456789"))).toBe(0xcbf43926);
     expect(crc32(new Uint8Array(0))).toBe(0);
     fc.assert(
-      fc.property(fc.uint8Array({ maxLength: 2_000, size: "max" }), (bytes) =>
+      fc.property(fc.uint8Array({ maxLength: 20_000, size: "max" }), (bytes) =>
         expect(crc32(bytes)).toBe(zlibCrc32(bytes)),
       ),
     );

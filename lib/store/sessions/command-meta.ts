@@ -1,4 +1,3 @@
-import { crc32 } from "../../base/chunks.js";
 import {
   ConfigError,
   KeyReusedError,
@@ -38,7 +37,7 @@ export interface Conditions {
   readonly lock?: LockProof;
 }
 
-/** Why the terms of a command are not met. The last four name a full table. Snapshots store the position in this list. */
+/** Why the conditions of a command are not met. The last four name a full table. Snapshots store the position in this list. */
 export const META_REFUSALS = ["lockLost", "keyReused", "keys", "keysOfUser", "sessions", "sessionsOfUser"] as const;
 export type MetaRefusal = (typeof META_REFUSALS)[number];
 
@@ -54,14 +53,6 @@ export function conditionsOf({ key, lock }: DispatchOptions): Conditions | undef
   return { ...(key !== undefined && { key }), ...(proof && { lock: proof }) };
 }
 
-/** @param action the action as the log has it. */
-export function hashed({ key, lock }: Conditions, action: Uint8Array): CommandMeta {
-  return {
-    ...(key !== undefined && { key: { name: key, hash: crc32(action) } }),
-    ...(lock && { lock: { name: lock.name, id: lock.id, token: lock.token } }),
-  };
-}
-
 export function isCommandMeta(value: unknown): value is CommandMeta {
   const { secret, user = "", key, lock } = fieldsOf(value);
   const { name, hash } = fieldsOf(key);
@@ -74,7 +65,7 @@ export function isCommandMeta(value: unknown): value is CommandMeta {
   );
 }
 
-/** Returns the error for a result that is due to the terms of its command; null for any other result. */
+/** Returns the error for a result that is due to the conditions of its command; null for any other result. */
 export function errorOfMetaRefusal(
   result: LoggedResult<unknown> & {
     readonly reason?: SessionRefusal | MetaRefusal | "stale";

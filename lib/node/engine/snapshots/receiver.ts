@@ -1,4 +1,5 @@
-import { ByteQueue, crc32 } from "../../../base/chunks.js";
+import { ByteQueue } from "../../../base/chunks.js";
+import { crc32 } from "../../../base/crc32.js";
 import { messageOf, StorageFullError } from "../../../base/errors.js";
 import type { StateMachine, Storage, Transport } from "../../../base/ports.js";
 import type { LogId, NodeId, Term } from "../../../core/entry.js";

@@ -1,4 +1,5 @@
-import { crc32, paced } from "../../../base/chunks.js";
+import { paced } from "../../../base/chunks.js";
+import { crc32 } from "../../../base/crc32.js";
 import { CorruptLogError } from "../../../base/errors.js";
 import { encodeConfiguration } from "../../../core/configuration.js";
 import type { NodeId, Term } from "../../../core/entry.js";

@@ -1,4 +1,4 @@
-import { crc32 } from "../../../../lib/base/chunks.js";
+import { crc32 } from "../../../../lib/base/crc32.js";
 import { configurationOf } from "../../../../lib/core/configuration.js";
 import type { LogId, NodeId } from "../../../../lib/core/entry.js";
 import type { InstallSnapshot, InstallSnapshotReply, SnapshotMeta } from "../../../../lib/core/messages.js";
