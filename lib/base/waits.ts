@@ -6,6 +6,11 @@ import { TimeoutError } from "./errors.js";
 import type { Limits } from "./limits.js";
 import type { CallSignal, Clock } from "./ports.js";
 
+/** Capped exponential backoff: `firstMs`, doubled for each of the earlier `retries`. */
+export function backoffMs(firstMs: number, maxMs: number, retries: number): number {
+  return Math.min(maxMs, firstMs * 2 ** retries);
+}
+
 /** Resolves after `ms`, which may be Infinity, or as soon as one of the signals aborts. */
 export function pause(
   ms: number,

@@ -3,7 +3,7 @@ import { withoutContext } from "../../base/async-context.js";
 import { PendingCall } from "../../base/call.js";
 import { DivergedError, OverloadedError, StoppedError } from "../../base/errors.js";
 import type { Limits } from "../../base/limits.js";
-import { within } from "../../base/waits.js";
+import { backoffMs, within } from "../../base/waits.js";
 import { digestOf } from "../../base/codec/digest.js";
 import { type Versions } from "../../core/configuration.js";
 import type { LogIndex, NodeId } from "../../core/entry.js";
@@ -51,7 +51,7 @@ export class Comparer implements Inspector {
   private checkedAt: LogIndex = -1;
   private leaderId: NodeId | null = null;
   private declining: readonly NodeId[] = [];
-  private askMs = FIRST_ASK_MS;
+  private unansweredAsks = 0;
   private cancelAsk: (() => void) | null = null;
   private isOutvoted = false;
   private readonly replay: ReplayCheck;
@@ -314,7 +314,7 @@ export class Comparer implements Inspector {
   private followLeader(leaderId: NodeId | null): void {
     this.leaderId = leaderId;
     this.missedPasses.noteLeaderChange();
-    this.askMs = FIRST_ASK_MS;
+    this.unansweredAsks = 0;
     this.sampler.dropSample();
     // A new leader checks by itself. But one that has led for long doesn't know that this member has started.
     if (leaderId !== null && (this.checkedAt < 0 || this.callers.size > 0) && this.wantsCheck) this.ask();
@@ -342,11 +342,12 @@ export class Comparer implements Inspector {
 
   private askLater(): void {
     const { latest } = this;
-    this.cancelAsk = this.context.clock.schedule(this.callers.size > 0 ? FIRST_ASK_MS : this.askMs, () => {
+    const askMs = backoffMs(FIRST_ASK_MS, MAX_ASK_MS, this.callers.size > 0 ? 0 : this.unansweredAsks);
+    this.cancelAsk = this.context.clock.schedule(askMs, () => {
       this.cancelAsk = null;
       if (this.comparisonLeader !== null || !this.wantsCheck) return;
       if (this.latest === latest || this.callers.size > 0) this.ask();
-      if (this.latest === latest) this.askMs = Math.min(2 * this.askMs, MAX_ASK_MS);
+      if (this.latest === latest) this.unansweredAsks += 1;
       this.askLater();
     });
   }
@@ -387,7 +388,7 @@ export class Comparer implements Inspector {
     if (heard.members.includes(id)) {
       if (!this.wasChecked) migrator?.noteFirstVerdict?.(verdict);
       this.checkedAt = heard.index;
-      this.askMs = FIRST_ASK_MS;
+      this.unansweredAsks = 0;
     }
     if (majority.includes(id)) this.replay.agreedAt = heard.index;
     if (digest?.index === heard.index) {

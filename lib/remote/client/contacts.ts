@@ -25,7 +25,7 @@ import {
 import { Interruption } from "../../base/call.js";
 import { AccessError, OutdatedError } from "../../base/errors.js";
 import type { Clock } from "../../base/ports.js";
-import { after } from "../../base/waits.js";
+import { backoffMs, after } from "../../base/waits.js";
 import type { ClockAndRandom } from "../../store/coordination/clock-and-random.js";
 import type { Link } from "../member/protocol.js";
 import { type Feed, MissingQueryError } from "./feed.js";
@@ -83,7 +83,7 @@ export function contacts(parts: ContactParts): Observable<Contact> {
 /** A store that follows nothing is live while its calls are answered. Once they are not, it probes until a member is back. */
 function ofCalls({ links, replica, clock, random, backgroundClock = clock }: ContactParts): Observable<Contact> {
   const pause = (failures: number): Observable<void> =>
-    after(Math.min(MAX_PROBE_PAUSE_MS, FIRST_PROBE_PAUSE_MS * 2 ** failures) * (0.5 + random() / 2), backgroundClock);
+    after(backoffMs(FIRST_PROBE_PAUSE_MS, MAX_PROBE_PAUSE_MS, failures) * (0.5 + random() / 2), backgroundClock);
   const hello = defer(() => {
     const signal = new Interruption();
     const deadline = clock.now() + CREDENTIALS_MS;

@@ -1,5 +1,5 @@
 import { type Limits, limitsOf } from "../../base/limits.js";
-import { pause } from "../../base/waits.js";
+import { backoffMs, pause } from "../../base/waits.js";
 import type { LogIndex } from "../../core/entry.js";
 import type { RemoteActions } from "./remote-actions.js";
 import { type RemoteWills, whenShown, type WillsParts } from "./remote-wills.js";
@@ -45,7 +45,7 @@ export class Presence {
         await this.announce(limitsOf("dispatch", { signal }, Infinity, clock));
       } catch (error) {
         if (failures === 0 && !signal.aborted) onLoss(error);
-        await pause(Math.min(MAX_PRESENCE_PAUSE_MS, FIRST_PRESENCE_PAUSE_MS * 2 ** failures++), clock, signal);
+        await pause(backoffMs(FIRST_PRESENCE_PAUSE_MS, MAX_PRESENCE_PAUSE_MS, failures++), clock, signal);
       }
     }
     this.#isRestoring = false;

@@ -1,5 +1,6 @@
 import { AccessError } from "../../base/errors.js";
 import { judge } from "../../base/retry-rules.js";
+import { backoffMs } from "../../base/waits.js";
 import type { ClockAndRandom } from "../../store/coordination/clock-and-random.js";
 import { FIRST_STREAM_PAUSE_MS, MAX_STREAM_PAUSE_MS } from "./tuning.js";
 
@@ -11,7 +12,7 @@ export class StreamRetries {
 
   constructor(
     private readonly linkCount: number,
-    private readonly surroundings: ClockAndRandom,
+    private readonly environment: ClockAndRandom,
   ) {}
 
   noteSuccess(): void {
@@ -25,10 +26,10 @@ export class StreamRetries {
    * @param patienceMs for how long to bear refusals that may pass, such as those during the renewal of a login.
    */
   after(error: unknown, patienceMs: number): number | null {
-    const { clock, random } = this.surroundings;
+    const { clock, random } = this.environment;
     const failure = this.#failures++;
     // Each member gets a quick try before the pauses grow.
-    const longestMs = Math.min(MAX_STREAM_PAUSE_MS, FIRST_STREAM_PAUSE_MS * 2 ** Math.floor(failure / this.linkCount));
+    const longestMs = backoffMs(FIRST_STREAM_PAUSE_MS, MAX_STREAM_PAUSE_MS, Math.floor(failure / this.linkCount));
     const judgement = judge(error);
     let leftMs = Infinity;
     if (judgement !== "again") {

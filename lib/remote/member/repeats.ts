@@ -1,6 +1,6 @@
 import { TimeoutError } from "../../base/errors.js";
 import type { Limits } from "../../base/limits.js";
-import { pause } from "../../base/waits.js";
+import { backoffMs, pause } from "../../base/waits.js";
 import type { CoordinationService } from "../../store/coordination/coordination-service.js";
 import { diagnoseMetrics } from "../../events/diagnosis.js";
 
@@ -22,12 +22,12 @@ export async function earlierOutcome<T>(
   const { clock, node, lifetime } = coordinationService;
   const loggedIndex = node.metrics.value.lastLog.index;
   // A subscription to the metrics would cost time in every turn, for each of thousands of calls after a failover.
-  for (let pauseMs = PAUSE_MS.first; ; pauseMs = Math.min(2 * pauseMs, PAUSE_MS.max)) {
+  for (let retries = 0; ; retries += 1) {
     const [outcome, metrics] = [find(), node.metrics.value];
     const isApplied = metrics.applied.index >= Math.min(loggedIndex, metrics.lastLog.index);
     if (outcome !== undefined || isApplied || lifetime.closed) return outcome;
     const leftMs = limits.deadline - clock.now();
     if (leftMs < 1) throw new TimeoutError(limits.operation, limits.timeoutMs, { diagnosis: diagnoseMetrics(metrics) });
-    await pause(Math.min(pauseMs, leftMs), clock);
+    await pause(Math.min(backoffMs(PAUSE_MS.first, PAUSE_MS.max, retries), leftMs), clock);
   }
 }

@@ -3,7 +3,7 @@ import { ActionRefusedError, messageOf, StorageError, StorageFullError } from ".
 import { fieldsOf } from "../../base/fields.js";
 import { judge } from "../../base/retry-rules.js";
 import { limitsOf } from "../../base/limits.js";
-import { pause } from "../../base/waits.js";
+import { backoffMs, pause } from "../../base/waits.js";
 import { isRestoredIndex } from "../../core/restored.js";
 import { NO_QUERY } from "../../node/engine/calls/reads.js";
 import { isRoomier } from "../disk/admission.js";
@@ -101,7 +101,7 @@ export class SqliteMigrator {
   private async run(): Promise<void> {
     const { host, machine } = this.parts;
     this.isRunning = true;
-    for (let pauseMs = PAUSE_MS.first; this.hasWork;) {
+    for (let retries = 0; this.hasWork;) {
       const { version } = machine;
       try {
         await this.step();
@@ -111,8 +111,8 @@ export class SqliteMigrator {
         const isFinal = judge(error) === "giveUp" && !(error instanceof StorageError);
         // If another member has logged the migration meanwhile, the error says nothing about the next one.
         if (isFinal && machine.pending?.migration === version + 1) this.refuse(version + 1, error);
-        else await pause(pauseMs, host.clock, this.ended.signal);
-        pauseMs = judge(error) === "again" ? PAUSE_MS.first : Math.min(2 * pauseMs, PAUSE_MS.max);
+        else await pause(backoffMs(PAUSE_MS.first, PAUSE_MS.max, retries), host.clock, this.ended.signal);
+        retries = judge(error) === "again" ? 0 : retries + 1;
       }
     }
     this.isRunning = false;

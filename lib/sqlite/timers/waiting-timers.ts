@@ -1,5 +1,6 @@
 import { StorageFullError } from "../../base/errors.js";
 import type { Clock } from "../../base/ports.js";
+import { backoffMs } from "../../base/waits.js";
 import { isRoomier, type Leeway } from "../disk/admission.js";
 
 /** Unless there is more room, a timer is tried again after a pause that doubles. Its trial may fill the disk. */
@@ -10,7 +11,7 @@ const BATCH_SHARE = 1 / 16;
 interface Refusal {
   readonly leeway: Leeway;
   readonly at: number;
-  readonly pauseMs: number;
+  readonly retries: number;
 }
 
 /**
@@ -45,7 +46,7 @@ export class WaitingTimers {
     for (const rowid of rowids) {
       const refusal = refusals.get(rowid);
       if (refusal === undefined || isRoomier(leeway, refusal.leeway)) ready.push(rowid);
-      else if (now >= refusal.at + refusal.pauseMs) retries.push(rowid);
+      else if (now >= refusal.at + backoffMs(PAUSE_MS.first, PAUSE_MS.max, refusal.retries)) retries.push(rowid);
     }
     const batch = ready.concat(retries).slice(0, count);
     if (batch.length === 0 && rowids.size > 0 && this.latestError !== null) throw this.latestError;
@@ -64,9 +65,9 @@ export class WaitingTimers {
       return trial();
     } catch (error) {
       if (!(error instanceof StorageFullError)) throw error;
-      const pauseMs = earlier === undefined ? PAUSE_MS.first : Math.min(2 * earlier.pauseMs, PAUSE_MS.max);
+      const retries = earlier === undefined ? 0 : earlier.retries + 1;
       this.latestError = error;
-      this.refusals.set(rowid, { leeway: this.leeway(), at: this.clock.now(), pauseMs });
+      this.refusals.set(rowid, { leeway: this.leeway(), at: this.clock.now(), retries });
       return null;
     }
   }

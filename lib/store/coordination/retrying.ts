@@ -1,7 +1,7 @@
 import { messageOf, ProposalIndeterminateError, TimeoutError } from "../../base/errors.js";
 import { judge } from "../../base/retry-rules.js";
 import type { Limits } from "../../base/limits.js";
-import { pause } from "../../base/waits.js";
+import { backoffMs, pause } from "../../base/waits.js";
 import type { Attempt } from "./coordinator.js";
 import type { ClockAndRandom } from "./clock-and-random.js";
 
@@ -49,7 +49,7 @@ export async function retryUntil<T>(
       if (isTimeout && ++timeouts >= steadyAttempts) limitMs = Math.min(2 * limitMs, MAX_GROWTH * attemptMs);
     }
     const { first, max } = isLasting?.(cause) ? LONG_PAUSE_MS : { first: FIRST_PAUSE_MS, max: attemptMs / 4 };
-    const pauseMs = Math.min(max, first * 2 ** failures) * (0.5 + random() / 2);
+    const pauseMs = backoffMs(first, max, failures) * (0.5 + random() / 2);
     await pause(Math.max(1, Math.min(pauseMs, deadline - clock.now())), clock, signal);
   }
 }

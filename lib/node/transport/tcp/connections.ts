@@ -6,6 +6,7 @@ import { formatAddress, parseAddress } from "../../../base/address.js";
 import { messageOf, TransportError } from "../../../base/errors.js";
 import type { ConnectionChange, Inbound, Rejection, TransportIdentity } from "../../../base/ports.js";
 import type { Timers } from "../../../base/real-clock.js";
+import { backoffMs } from "../../../base/waits.js";
 import type { NodeId } from "../../../core/entry.js";
 import { ANOTHER_CLUSTER } from "../../../core/identity.js";
 import { awaitGreeting, encodeGreeting, type Greeting, greetingTo, refusalOf } from "./greeting.js";
@@ -222,8 +223,7 @@ export class Dialer {
   #lost(error: string, isHandshake = false): void {
     if (this.#state.type === "closed") return;
     const { reconnectMinMs, reconnectMaxMs, timers } = this.context.settings;
-    const delayMs = Math.min(reconnectMaxMs, reconnectMinMs * 2 ** Math.min(this.#failures, 30));
-    this.#failures += 1;
+    const delayMs = backoffMs(reconnectMinMs, reconnectMaxMs, this.#failures++);
     const timer = timers.setTimeout(() => this.dial(), delayMs * (0.5 + Math.random() / 2));
     this.#state = { type: "waiting", timer };
     this.#announce(false, error, isHandshake);
