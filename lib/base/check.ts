@@ -106,7 +106,8 @@ export function unknownOptions(options: unknown, knownNames: readonly string[], 
     .slice(0, 20) // limits the work, because `options` may come from the network
     .map((name) => {
       const nearest = nearestName(name, knownNames);
-      const allowed = nearest === null ? `remove it, or use ${listOf(knownNames)}` : `did you mean ${nearest}?`;
+      const removal = knownNames.length === 0 ? "remove it" : `remove it, or use ${listOf(knownNames)}`;
+      const allowed = nearest === null ? removal : `did you mean ${nearest}?`;
       return { option: path === undefined ? name : `${path}.${name}`, value: undefined, allowed, isUnknown: true };
     });
 }

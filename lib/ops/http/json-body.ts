@@ -1,10 +1,16 @@
 /** Checks the JSON body of an administrative request. */
-import { messageOf } from "../../base/errors.js";
+import { type Checked, checked, collectProblems, type Rule, type Rules, whole } from "../../base/check.js";
+import { type ConfigProblem, describeProblem, messageOf } from "../../base/errors.js";
 import { encodingOf } from "../../base/text.js";
 import { isRecord } from "../../core/is-record.js";
 import { HttpProblem } from "./exchange.js";
+import { cut } from "./inspect/excerpt.js";
 
 export type Fields = Readonly<Record<string, unknown>>;
+
+export const TIME_LIMIT = whole({ min: 1, max: 86_400_000 }, undefined);
+/** A problem quotes the wrong value, which may be as long as the body. */
+const MAX_PROBLEM_LENGTH = 300;
 
 /** Parses a JSON object. An empty body means an empty object. @throws {HttpProblem} 400 */
 export function parseBody(bytes: Uint8Array): Fields {
@@ -16,59 +22,32 @@ export function parseBody(bytes: Uint8Array): Fields {
     const reason = messageOf(error);
     throw new HttpProblem(400, "invalid_json", `the body is not JSON: ${reason}`);
   }
-  if (!isRecord(value)) throw new HttpProblem(400, "bad_request", `the body is ${show(value)}; send a JSON object`);
+  if (!isRecord(value)) throw new HttpProblem(400, "bad_request", "the body is not a JSON object");
   return value;
 }
 
-/** Adds a sentence to `problems` for each mistake in `value`. `at` is the path of the value in the body. */
-export type Check = (at: string, value: unknown, problems: string[]) => void;
-
 /**
- * Checks every field of a body, and returns the body.
- * @param whenEmpty if given, an empty body is refused with this message. A body with only `expected` or `force` counts
- * as empty.
+ * Checks the fields of a body as `checked` checks options, and returns them with their defaults.
+ * @param required the fields that have no default.
+ * @param otherProblems to be reported in the same answer.
  * @throws {HttpProblem} 400 with a list of all mistakes.
  */
-export function checked(body: Fields, checks: Readonly<Record<string, Check>>, whenEmpty?: string): Fields {
-  const problems: string[] = [];
-  checkFields("", body, checks, problems);
-  if (whenEmpty !== undefined && Object.keys(body).every((name) => name === "expected" || name === "force"))
-    problems.push(whenEmpty);
-  if (problems.length > 0) throw new HttpProblem(400, "bad_request", problems.join("; "), {}, { problems });
-  return body;
+export function checkedBody<R extends Rules>(
+  body: Fields,
+  rules: R,
+  required: readonly (keyof R & string)[] = [],
+  otherProblems: readonly ConfigProblem[] = [],
+): Checked<R> {
+  const found: ConfigProblem[] = [];
+  const fields = collectProblems(found, () => checked(body, rules, otherProblems));
+  const problems = found.map(describeProblem);
+  for (const name of required)
+    if (!(name in body)) problems.push(`${name} is missing; allowed: ${(rules[name] as Rule<unknown>).allowed}`);
+  if (fields === null || problems.length > 0) throw badBody(problems);
+  return fields;
 }
 
-export function checkFields(
-  at: string,
-  value: Fields,
-  checks: Readonly<Record<string, Check>>,
-  problems: string[],
-): void {
-  for (const [name, field] of Object.entries(value)) {
-    const check = Object.hasOwn(checks, name) ? checks[name] : undefined;
-    if (check !== undefined) check(`${at}${name}`, field, problems);
-    else problems.push(`${at}${name} is unknown; allowed: ${Object.keys(checks).join(", ") || "no fields"}`);
-  }
-}
-
-/** Makes a check. `allowed` describes the values for which `isAllowed` returns true. */
-export function allow(allowed: string, isAllowed: (value: unknown) => boolean): Check {
-  return (at, value, problems) => {
-    if (!isAllowed(value)) problems.push(`${at} is ${show(value)}; allowed: ${allowed}`);
-  };
-}
-
-export const flag = allow("true or false", (value) => typeof value === "boolean");
-
-const MAX_TIMEOUT_MS = 86_400_000;
-export const timeLimit = allow(
-  `an integer from 1 to ${MAX_TIMEOUT_MS}`,
-  (value) => Number.isInteger(value) && Number(value) >= 1 && Number(value) <= MAX_TIMEOUT_MS,
-);
-
-export function show(value: unknown): string {
-  // No more values than this can be seen, and a deeply nested body would overflow the stack.
-  let values = 60;
-  const text = JSON.stringify(value, (_, each: unknown) => (values-- > 0 ? each : null)) ?? "nothing";
-  return text.length > 60 ? `${text.slice(0, 57)}…` : text;
+export function badBody(sentences: readonly string[]): HttpProblem {
+  const problems = sentences.map((sentence) => cut(sentence, MAX_PROBLEM_LENGTH));
+  return new HttpProblem(400, "bad_request", problems.join("; "), {}, { problems });
 }

@@ -1,6 +1,7 @@
 import { TrialTimeoutError } from "../../base/caller-limit.js";
+import { type Checked, flag, rule, whole } from "../../base/check.js";
+import { isText } from "../../base/shapes.js";
 import { ActionRefusedError, ConfigError, EncodingError, KeyReusedError, ResultLostError } from "../../base/errors.js";
-import { isCount } from "../../base/fields.js";
 import { isName } from "../../store/coordination/fields.js";
 import { adviceOnSlowScript, IMPORT_ADVICE } from "../../sqlite/text/export-script.js";
 import { withoutOuterTransaction } from "../../sqlite/plain/parse.js";
@@ -10,7 +11,7 @@ import { catchUp } from "./catch-up.js";
 import { type Exchange, HttpProblem, paramsOf } from "./exchange.js";
 import type { OpsService, Routes } from "./handler.js";
 import { cut } from "./inspect/excerpt.js";
-import { allow, checked, flag, parseBody, timeLimit } from "./json-body.js";
+import { checkedBody, parseBody, TIME_LIMIT } from "./json-body.js";
 
 export const SQL_LIMITS = Object.freeze({
   bodyBytes: 4 << 20,
@@ -55,14 +56,15 @@ export interface SqlRequest {
 }
 
 const FIELDS = {
-  sql: allow("a string", (value) => typeof value === "string"),
-  write: flag,
-  key: allow(`1 to ${SQL_LIMITS.keyLength} characters`, (value) => isName(value, SQL_LIMITS.keyLength)),
-  timeoutMs: timeLimit,
-  limit: allow(
-    `an integer from 1 to ${SQL_LIMITS.rows}`,
-    (value) => isCount(value) && value >= 1 && value <= SQL_LIMITS.rows,
+  sql: rule("a string", isText, ""),
+  write: flag(false),
+  key: rule<string | undefined>(
+    `1 to ${SQL_LIMITS.keyLength} characters`,
+    (value) => isName(value, SQL_LIMITS.keyLength),
+    undefined,
   ),
+  timeoutMs: TIME_LIMIT,
+  limit: whole({ min: 1, max: SQL_LIMITS.rows }, SQL_LIMITS.defaultRows),
 };
 
 interface Target {
@@ -79,9 +81,9 @@ export function sqlRoutes(target: Target): Routes {
         service.admission.admit(exchange.declaredLength(SQL_LIMITS.bodyBytes), async (growTo) => {
           paramsOf(exchange.query, []);
           const body = await exchange.readBody(SQL_LIMITS.bodyBytes, service.limits.bodyTimeoutMs, growTo);
-          const request = checked(parseBody(body), FIELDS);
+          const request = checkedBody(parseBody(body), FIELDS);
           const answer = await answerTo(request, target, exchange, service).catch((error: unknown) =>
-            asProblem(error, request),
+            asProblem(error, request.sql),
           );
           exchange.set("Cache-Control", "no-store");
           exchange.json(answer);
@@ -100,7 +102,7 @@ function statementsIn(sql: string): readonly string[] {
 }
 
 async function answerTo(
-  { sql = "", write = false, limit = SQL_LIMITS.defaultRows, key, timeoutMs }: SqlRequest,
+  { sql, write, limit, key, timeoutMs }: Checked<typeof FIELDS>,
   { plainSql, mayWrite }: Target,
   { gone: signal }: Exchange,
   { node, limits }: OpsService,
@@ -138,7 +140,7 @@ function valueOf(value: unknown): SqlValue {
   return isBeyondJson ? { number: String(value) } : (value as SqlValue);
 }
 
-function asProblem(error: unknown, { sql = "" }: SqlRequest): never {
+function asProblem(error: unknown, sql: string): never {
   if (error instanceof ActionRefusedError || error instanceof EncodingError)
     throw new HttpProblem(409, "sql_failed", `${cut(error.message, SQL_LIMITS.messageLength)}; nothing was changed`);
   // The usual answer to a timeout asks for a retry, which would block the next member.
