@@ -92,24 +92,24 @@ export function oneOf<const T extends string>(values: readonly T[], fallback: T)
 }
 
 /**
- * Returns a problem for each key of `options` that is not in `knownNames`. Each problem suggests a similar known name,
- * if there is one. Also returns a problem if `options` is not an object.
+ * Returns a problem for each key of `options` that is not in `knownNames`, or one if `options` is not an object.
  * @param path for nested options, the name of the option that contains them.
  */
 export function unknownOptions(options: unknown, knownNames: readonly string[], path?: string): ConfigProblem[] {
   if (typeof options !== "object" || options === null || Array.isArray(options)) {
     const value = typeof options === "string" ? "(hidden)" : options; // a text may be a token or a private key
-    return [{ option: path ?? "options", value, allowed: `an object with ${listOf(knownNames)}` }];
+    return [{ option: path ?? "options", value, allowed: `an object with ${knownNames.join(", ")}` }];
   }
+  const allowed = knownNames.length === 0 ? "remove it" : `remove it, or use ${knownNames.join(", ")}`;
   return Object.keys(options)
     .filter((name) => !knownNames.includes(name))
     .slice(0, 20) // limits the work, because `options` may come from the network
-    .map((name) => {
-      const nearest = nearestName(name, knownNames);
-      const removal = knownNames.length === 0 ? "remove it" : `remove it, or use ${listOf(knownNames)}`;
-      const allowed = nearest === null ? removal : `did you mean ${nearest}?`;
-      return { option: path === undefined ? name : `${path}.${name}`, value: undefined, allowed, isUnknown: true };
-    });
+    .map((name) => ({
+      option: path === undefined ? name : `${path}.${name}`,
+      value: undefined,
+      allowed,
+      isUnknown: true,
+    }));
 }
 
 /** @throws {ConfigError} with the problems that `unknownOptions` finds. */
@@ -164,35 +164,4 @@ export function collectProblems<T>(problems: ConfigProblem[], check: () => T): T
     problems.push(...error.problems);
     return null;
   }
-}
-
-/** Returns the known name that the user most likely meant by `name`; null if none is similar. */
-export function nearestName(name: string, knownNames: readonly string[]): string | null {
-  const given = name.slice(0, 64).toLowerCase();
-  const similar = knownNames.flatMap((knownName) => {
-    const known = knownName.toLowerCase();
-    const distance = editDistance(given, known);
-    const isPart = known.startsWith(given) || knownName.includes(name.charAt(0).toUpperCase() + name.slice(1));
-    const overlaps = (given.length > 2 && isPart) || given.startsWith(known) || given.endsWith(known);
-    return overlaps || distance <= Math.max(given.length, known.length) * 0.4 ? [{ knownName, distance }] : [];
-  });
-  return similar.sort((a, b) => a.distance - b.distance)[0]?.knownName ?? null;
-}
-
-/** Counts the insertions, deletions, replacements and swaps of adjacent characters that turn `a` into `b`. */
-export function editDistance(a: string, b: string): number {
-  const distances: number[] = [];
-  const at = (i: number, j: number): number =>
-    i < 0 || j < 0 ? Math.max(i, j) + 1 : (distances[i * b.length + j] ?? 0);
-  for (let i = 0; i < a.length; i += 1) {
-    for (let j = 0; j < b.length; j += 1) {
-      const swapped = a[i] === b[j - 1] && a[i - 1] === b[j] ? at(i - 2, j - 2) + 1 : Infinity;
-      distances.push(Math.min(at(i - 1, j) + 1, at(i, j - 1) + 1, at(i - 1, j - 1) + (a[i] === b[j] ? 0 : 1), swapped));
-    }
-  }
-  return at(a.length - 1, b.length - 1);
-}
-
-function listOf(names: readonly string[]): string {
-  return names.length > 12 ? `${names.slice(0, 6).join(", ")} or another documented option` : names.join(", ");
 }

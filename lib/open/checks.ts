@@ -2,8 +2,9 @@
  * Checks the options of the functions in open.ts, before anything is opened. Types are checked too, because the caller
  * may be plain JavaScript. Each exported function throws a ConfigError that lists the problems.
  */
-import { collectProblems, nearestName, unknownOptions } from "../base/check.js";
+import { collectProblems, unknownOptions } from "../base/check.js";
 import { ConfigError, type ConfigProblem } from "../base/errors.js";
+import { misspeltOptions, nearestName } from "../base/nearest-name.js";
 import { isRecord } from "../core/is-record.js";
 import { NODE_OPTIONS, type NodeOptions, resolveOptions } from "../node/engine/options.js";
 import { isReporter } from "../events/reporter.js";
@@ -58,7 +59,7 @@ export function checkCreateOptions(options: unknown): void {
   const advice =
     "it applies only with files and TCP; use openRaftNode or openReplicated without `storage` and `transport`";
   const problems = misplaced(options, DURABLE_OPTIONS, advice);
-  problems.push(...unknownOptions(options, NODE_OPTIONS));
+  problems.push(...misspeltOptions(options, NODE_OPTIONS));
   if (isRecord(options)) problems.push(...typeProblems(options), ...valueProblems(options));
   refuse(problems);
 }
@@ -68,7 +69,10 @@ export async function checkOpenOptions(options: unknown): Promise<void> {
   const problems = [
     ...misplaced(options, ADAPTER_OPTIONS, "a node with `dataDir` uses files and TCP; drop this option or `dataDir`"),
     ...misplaced(options, ["onCreated"], "pass the function as the second argument"),
-    ...unknownOptions(options, [...DURABLE_OPTIONS, ...NODE_OPTIONS.filter((name) => !ADAPTER_OPTIONS.includes(name))]),
+    ...misspeltOptions(options, [
+      ...DURABLE_OPTIONS,
+      ...NODE_OPTIONS.filter((name) => !ADAPTER_OPTIONS.includes(name)),
+    ]),
   ];
   if (!isRecord(options)) return refuse(problems);
   const { dataDir, isolate = true } = options;
@@ -95,7 +99,7 @@ export function checkOnCreated(onCreated: unknown): void {
 /** Checks the options of `openReplicated`. The values inside `node` are checked when the node is created. */
 export function checkStoreOptions(options: unknown): void {
   const nodeNames = [...DURABLE_OPTIONS, ...NODE_OPTIONS.filter((name) => name !== "stateMachine")];
-  const problems = unknownOptions(options, STORE_OPTIONS).map((problem) => {
+  const problems = misspeltOptions(options, STORE_OPTIONS).map((problem) => {
     const nearest = nearestName(problem.option, [...STORE_OPTIONS, ...nodeNames]) ?? "";
     const isForNode = problem.isUnknown === true && nodeNames.includes(nearest);
     return isForNode ? { ...problem, allowed: `move it into \`node\`, as node.${nearest}` } : problem;
@@ -106,7 +110,7 @@ export function checkStoreOptions(options: unknown): void {
     problems.push(
       ...misplaced(node, STORE_OPTIONS, "move it out of `node`, one level up", "node."),
       ...misplaced(node, ["stateMachine"], "a store runs its `reducer`; use openRaftNode for a state machine", "node."),
-      ...unknownOptions(node, nodeNames, "node"),
+      ...misspeltOptions(node, nodeNames, "node"),
       ...typeProblems(node, "node."),
     );
   else problems.push({ option: "node", value: node, allowed: "the options of this node: { id, peers, dataDir }" });

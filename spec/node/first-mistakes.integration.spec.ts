@@ -71,11 +71,11 @@ describe("wrong options of openReplicated", () => {
     ["both dataDir and storage", { storage: new MemoryStorage() }, {}, /storage .*drop this option or `dataDir`/],
     ["a misspelt option", {}, { initialState: 0 }, /initialState .*did you mean initial\?/],
     ["a misspelt option of the node", { dataDri: "x" }, {}, /node.dataDri .*did you mean dataDir\?/],
-    ["a misspelt policy", { snapshotPolicy: { entires: 1 } }, {}, /snapshotPolicy.entires .*entries\?/],
-    ["a misspelt session limit", {}, { sessions: { maxSession: 1 } }, /sessions.maxSession .*maxSessions\?/],
-    ["a misspelt TLS option", { tls: { certificate: "" } }, {}, /tls.certificate .*cert\?/],
+    ["a misspelt policy", { snapshotPolicy: { entires: 1 } }, {}, /snapshotPolicy.entires .*use entries/],
+    ["a misspelt session limit", {}, { sessions: { maxSession: 1 } }, /sessions.maxSession .*use .*maxSessions/],
+    ["a misspelt TLS option", { tls: { certificate: "" } }, {}, /tls.certificate .*use ca, cert/],
     ["paths as TLS options", { tls: { ca: "ca.pem" } }, {}, /tls .*not the paths/],
-    ["a misspelt setting of a peer", { peers: { a: { address: "h:1", prio: 1 } } }, {}, /a.prio .*priority\?/],
+    ["a misspelt setting of a peer", { peers: { a: { address: "h:1", prio: 1 } } }, {}, /a.prio .*use .*priority/],
     ["dataDir beside node", {}, { dataDir: "x" }, /dataDir .*move it into `node`/],
     ["version inside node", { version: 1 }, {}, /node.version .*move it out/],
   ])("names %s as the only problem, and creates no file", async (_mistake, node, store, message) => {
@@ -134,11 +134,15 @@ describe.each([true, false])("first mistakes with isolate: %s", (isolate) => {
       () => waitFor(node, () => true, misspelt),
       () => proposeTo(node, misspelt),
     ])
-      await expectError(call, "RAFT_CONFIG", "did you mean timeoutMs?");
+      await expectError(call, "RAFT_CONFIG", /timeout is not an option; remove it, or use .*timeoutMs/);
     await expectError(() => store.dispatch(1, { timeoutMs: "5" as never }), "RAFT_CONFIG", "Number()");
     await expectError(() => store.read({ signal: new AbortController() as never }), "RAFT_CONFIG", "controller.signal");
     await expectError(() => store.read({ consistency: "strong" as never }), "RAFT_CONFIG", "linearizable");
-    await expectError(() => node.changeMembership({ remvoe: ["a"] } as never), "RAFT_MEMBERSHIP_CHANGE", "remove?");
+    await expectError(
+      () => node.changeMembership({ remvoe: ["a"] } as never),
+      "RAFT_MEMBERSHIP_CHANGE",
+      "use add, promote, demote, remove",
+    );
     await expectError(() => store.dispatch(new Map() as never), "RAFT_ENCODING", /Map.*use plain objects/);
     await store.stop();
     await expectError(() => store.dispatch(1), "RAFT_STOPPED", "open a new one");

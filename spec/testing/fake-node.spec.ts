@@ -39,7 +39,9 @@ describe("testEvent", () => {
 
   it("says what is wrong with a kind or a field", () => {
     expect(() => testEvent("NewLeeder" as never)).toThrow("did you mean NewLeader?");
-    expect(() => testEvent("NewLeader", { leader: "b" } as never)).toThrow("did you mean leaderId?");
+    expect(() => testEvent("NewLeader", { leader: "b" } as never)).toThrow(
+      /fields.leader is not an option; remove it, or use .*leaderId/,
+    );
     expect(() => testEvent("NewLeader", { term: "2" as never })).toThrow(/fields\.term.*a value like 1/);
     expect(() => testEvent("NewLeader", null as never)).toThrow(ConfigError);
   });
@@ -122,7 +124,9 @@ describe("FakeNode", () => {
 
   it("says what is wrong with a call", () => {
     expect(() => new FakeNode({ id: "a b" })).toThrow(ConfigError);
-    expect(() => new FakeNode({ reportr: console.log } as never)).toThrow("did you mean reporter?");
+    expect(() => new FakeNode({ reportr: console.log } as never)).toThrow(
+      "reportr is not an option; remove it, or use id, reporter",
+    );
     const node = new FakeNode();
     expect(() => node.emit("NewLeader", { seq: 3 } as never)).toThrow(ConfigError);
     expect(() => node.fail("broken" as never)).toThrow(ConfigError);

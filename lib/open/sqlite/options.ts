@@ -1,6 +1,7 @@
 /** The options of `openDatabase`, and their checks. */
 import { unknownOptions } from "../../base/check.js";
 import { ConfigError, type ConfigProblem } from "../../base/errors.js";
+import { misspeltOptions } from "../../base/nearest-name.js";
 import { isRecord } from "../../core/is-record.js";
 import type { OpenNodeOptions } from "../open.js";
 import type { NoQueries, Queries } from "../../store/queries/interface.js";
@@ -89,7 +90,7 @@ const NAMES = [
 
 /** The values inside `node` are checked when the node is created. @throws {ConfigError} */
 export function checkOptions(options: unknown): void {
-  const problems = unknownOptions(options, NAMES);
+  const problems = misspeltOptions(options, NAMES);
   if (isRecord(options)) {
     const { node, queries, sessions = {}, onCreated, orm, pureQueries = false } = options;
     // `transactions: undefined` stays an error, because it usually comes from a wrong import.

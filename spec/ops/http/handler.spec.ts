@@ -248,7 +248,9 @@ describe("options", () => {
   });
 
   it("mistakes are named, but tokens are not shown", async () => {
-    expect(() => opsHandler(node, { authorise: 1 } as OpsOptions)).toThrow("did you mean authorize");
+    expect(() => opsHandler(node, { authorise: 1 } as OpsOptions)).toThrow(
+      "authorise is not an option; remove it, or use authorize",
+    );
     expect(() => opsHandler(node, { basePath: "raft", allowedHosts: ["a:1"] })).toThrow(/allowedHosts[^]*basePath/);
     expect(() => opsHandler(Promise.resolve(node) as unknown as OpsNode)).toThrow("await the call");
     expect(() => bearerTokens({ admin: "secret" })).toThrow(/^(?![^]*secret)[^]*at least 16/);

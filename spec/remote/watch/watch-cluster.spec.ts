@@ -67,7 +67,7 @@ test.each<[unknown, unknown, RegExp]>([
   ["http://me:secret@a", {}, /^(?!.*secret).*without a user/s],
   ["http://a", { token: "secret\n" }, /^(?!.*secret).*token.*without spaces/s],
   ["http://a", { since: 0 }, /"now" or "start"/],
-  ["http://a", { tokn: "x" }, /did you mean token/],
+  ["http://a", { tokn: "x" }, /tokn is not an option; remove it, or use token/],
 ])("the URLs %p with the options %p are refused at once", (urls, options, message) => {
   expect(() => watchCluster(urls as string, options as WatchOptions)).toThrow(message);
 });

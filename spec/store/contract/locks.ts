@@ -56,7 +56,7 @@ export function locks(test: Clause): void {
       ["", {}, "name"],
       ["x".repeat(257), {}, "1 to 256 characters"],
       ["x", { ttlMs: 999 }, "from 1000 to 3600000"],
-      ["x", { ttl: 5_000 }, "did you mean ttlMs?"],
+      ["x", { ttl: 5_000 }, "ttl is not an option; remove it, or use ttlMs"],
       ["x", { timeoutMs: 0 }, "a number above 0"],
     ] as const)
       for (const method of ["lock", "tryLock"] as const)
