@@ -48,7 +48,10 @@ export default {
   },
   transform: {
     "^.+\\.tsx?$": ["<rootDir>/spec/support/transformer.js", { tsconfig: "<rootDir>/tsconfig.spec.json" }],
+    "@exodus/bytes/.+\\.js$": ["<rootDir>/spec/support/transformer.js", { tsconfig: "<rootDir>/tsconfig.spec.json" }],
   },
+  // This package is only an ES module.
+  transformIgnorePatterns: ["/node_modules/(?!@exodus/bytes/)"],
   collectCoverageFrom: ["lib/**/*.ts"],
   coverageReporters: ["text-summary", "html"],
 };

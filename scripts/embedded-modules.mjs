@@ -24,5 +24,6 @@ export async function bundleWorker() {
   });
   const { output } = await build.generate({ format: "cjs", strict: true, comments: false });
   await build.close();
-  return `/*! Contains parts of RxJS (https://rxjs.dev), under the Apache License 2.0. */\n${output[0].code}`;
+  const notice = "RxJS and crc-32 (Apache License 2.0), and of @exodus/bytes and fastest-levenshtein (MIT License)";
+  return `/*! Contains parts of ${notice}. */\n${output[0].code}`;
 }

@@ -1,13 +1,21 @@
-/** Reads text as people's tools save it. For example, `>` in Windows PowerShell writes UTF-16. */
+/** Reads text as people's tools save it. For example, `>` in Windows PowerShell writes UTF-16 with a byte order mark. */
+import { getBOMEncoding } from "@exodus/bytes/encoding-lite.js";
 
-/** Decodes a whole text. The result has no byte order mark, and its lines end with `\n`. */
-export function decodeText(bytes: Uint8Array): string {
-  return new TextDecoder(encodingOf(bytes)).decode(bytes).replaceAll(/\r\n?/g, "\n");
+export const TEXT_ENCODINGS = "UTF-8, or UTF-16 with a byte order mark";
+
+/** Returns the decoder for a text that begins with `start`. It drops the byte order mark. */
+export function decoderOf(start: Uint8Array, options?: { readonly fatal: boolean }): InstanceType<typeof TextDecoder> {
+  return new TextDecoder(getBOMEncoding(start) ?? "utf-8", options);
 }
 
-/** Tells the encoding from the first two bytes: a byte order mark, or the zero byte of an ASCII character in UTF-16. */
-export function encodingOf([first, second]: Uint8Array): "utf-8" | "utf-16le" | "utf-16be" {
-  if ((first === 0xff && second === 0xfe) || (first !== 0 && second === 0)) return "utf-16le";
-  if ((first === 0xfe && second === 0xff) || (first === 0 && second !== undefined && second !== 0)) return "utf-16be";
-  return "utf-8";
+/** Decodes a whole text. Its lines end with `\n`. */
+export function decodeText(bytes: Uint8Array): string {
+  return decoderOf(bytes).decode(bytes).replaceAll(/\r\n?/g, "\n");
+}
+
+/** For a text that is stored: it keeps its line ends. @throws {TypeError} for other encodings, which would be misread. */
+export function decodeExactly(bytes: Uint8Array): string {
+  const text = decoderOf(bytes, { fatal: true }).decode(bytes);
+  if (text.includes("\0")) throw new TypeError(`it has zero bytes; use ${TEXT_ENCODINGS}`);
+  return text;
 }

@@ -286,7 +286,7 @@ export const OPTIONS: Readonly<Record<keyof ClientFlags, OptionSpec>> = {
     parse: integer(0, 1_000_000_000_000),
   },
   path: { flags: "--path <path>", description: "print only this part of the answer, such as answer.0.title" },
-  file: { flags: "--file <file>", description: "file with the statements, in UTF-8 or UTF-16" },
+  file: { flags: "--file <file>", description: "file with the statements, in UTF-8, or UTF-16 with a BOM" },
   write: { flags: "--write", description: "keep the changes; without it, they are counted and rolled back" },
   key: {
     flags: "--key <key>",

@@ -1,6 +1,6 @@
 import { randomUUID } from "node:crypto";
 import { printable, shellWord } from "../base/printable.js";
-import { encodingOf } from "../base/text.js";
+import { decodeExactly, TEXT_ENCODINGS } from "../base/text.js";
 import { cut } from "../ops/http/inspect/excerpt.js";
 import { SQL_LIMITS, type SqlAnswer, type SqlRequest, type SqlResult, type SqlValue } from "../ops/http/sql-route.js";
 import { count } from "../ops/status/words.js";
@@ -51,10 +51,9 @@ async function inputOf(context: ClientContext): Promise<string> {
   const bytes = await (isFile ? readBytes("--file", file) : context.readInput(2 * SQL_LIMITS.bodyBytes));
   if (bytes === null) throw tooLarge();
   try {
-    // A guess at another encoding would store wrong text.
-    return new TextDecoder(encodingOf(bytes), { fatal: true }).decode(bytes);
+    return decodeExactly(bytes);
   } catch {
-    throw new CliError(`${isFile ? file : "the input"} is not text in UTF-8 or UTF-16; save it as UTF-8`, EXIT.usage);
+    throw new CliError(`${isFile ? file : "the input"} is not text in ${TEXT_ENCODINGS}; save it as UTF-8`, EXIT.usage);
   }
 }
 

@@ -1,6 +1,6 @@
 import { createReadStream } from "node:fs";
 import { buffer } from "node:stream/consumers";
-import { decodeText } from "../base/text.js";
+import { decodeText, TEXT_ENCODINGS } from "../base/text.js";
 import { userPath } from "../node/storage/user-path.js";
 import { CliError, EXIT, shortMessageOf } from "./terminal.js";
 
@@ -8,17 +8,14 @@ import { CliError, EXIT, shortMessageOf } from "./terminal.js";
 const MAX_BYTES = 16 << 20;
 
 /**
- * Reads the text file or the pipe that `option` names, in UTF-8 or UTF-16.
+ * Reads the text file or the pipe that `option` names.
  * @throws {CliError} with exit code 2.
  */
 export async function readTextFile(option: string, path: string): Promise<string> {
-  const bytes = await readBytes(option, path);
-  const text = decodeText(bytes);
+  const text = decodeText(await readBytes(option, path));
   if (!text.includes("\0")) return text;
-  throw new CliError(
-    `${option}: ${pathOf(option, path)} is not text in UTF-8 or UTF-16; ${adviceFor(bytes)}`,
-    EXIT.usage,
-  );
+  const advice = "save it as UTF-8. If it is a certificate or a key in DER or PKCS #12, convert it to PEM with openssl";
+  throw new CliError(`${option}: ${pathOf(option, path)} is not text in ${TEXT_ENCODINGS}; ${advice}`, EXIT.usage);
 }
 
 /** Like `readTextFile`, without decoding. */
@@ -38,9 +35,4 @@ export function pathOf(option: string, path: string): string {
   } catch (error) {
     throw new CliError(shortMessageOf(error), EXIT.usage);
   }
-}
-
-/** DER and PKCS #12, as in `.cer` and `.pfx` files, begin with a sequence of more than 255 bytes. */
-function adviceFor(bytes: Uint8Array): string {
-  return bytes[0] === 0x30 && bytes[1] === 0x82 ? "convert it to PEM with openssl" : "save it as UTF-8";
 }

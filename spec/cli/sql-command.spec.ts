@@ -192,6 +192,8 @@ describeWithSqlite("rxraft sql", () => {
   it("refuses input that is ambiguous, empty or too large", async () => {
     command.input = Buffer.from("SELECT 'ü'", "latin1");
     expect(await sql(null)).toMatchObject(failed("save it as UTF-8", EXIT.usage));
+    command.input = Buffer.from("SELECT 1", "utf16le");
+    expect(await sql(null)).toMatchObject(failed("UTF-16 with a byte order mark", EXIT.usage));
     expect(await sql("SELECT 1", { file: "a.sql" })).toMatchObject(failed("not both", EXIT.usage));
     expect(await sql("fix.sql")).toMatchObject(failed("--file", EXIT.usage));
     expect(await sql("; -- nothing")).toMatchObject(failed("no statement", EXIT.usage));

@@ -3,7 +3,7 @@
  * or another item of the history). A fact's line also includes the node's metrics if they can't be computed from the earlier lines.
  */
 import { isTime } from "../../base/fields.js";
-import { encodingOf } from "../../base/text.js";
+import { decoderOf, TEXT_ENCODINGS } from "../../base/text.js";
 import { isRecord } from "../../core/is-record.js";
 import { EVENT_SCHEMA_VERSION, type NodeId } from "../../index.js";
 import { MAX_MESSAGE_CHARACTERS } from "../../remote/watch/sse-parser.js";
@@ -35,7 +35,7 @@ const SLICE_BYTES = 128 * 1024;
 const SLICE_LINES = 2000;
 const MAX_BROKEN_LINES = 1000;
 const MAX_SKEW_MS = 1000;
-const ADVICE = 'open a file from "Save recording" or from `rxraft events --json`';
+const ADVICE = `open a file from "Save recording" or from \`rxraft events --json\`, in ${TEXT_ENCODINGS}`;
 
 /** Returns a file with the state of each node at `fromMs`, followed by the facts from `fromMs` to `toMs`. */
 export async function saveRecording(history: History, { fromMs, toMs }: Span, cursor: Moment | null): Promise<Blob> {
@@ -159,7 +159,7 @@ function nameSkew(history: History): void {
 }
 
 async function* slicesOf(file: Blob, onProgress?: (share: number) => void): AsyncIterable<string[]> {
-  const decoder = new TextDecoder(encodingOf(new Uint8Array(await file.slice(0, 2).arrayBuffer())));
+  const decoder = decoderOf(new Uint8Array(await file.slice(0, 3).arrayBuffer()));
   let rest = "";
   for (let offset = 0; offset < file.size; offset += SLICE_BYTES) {
     const bytes = await file.slice(offset, offset + SLICE_BYTES).arrayBuffer();

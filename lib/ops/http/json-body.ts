@@ -1,7 +1,7 @@
 /** Checks the JSON body of an administrative request. */
 import { type Checked, checked, collectProblems, type Rule, type Rules, whole } from "../../base/check.js";
 import { type ConfigProblem, describeProblem, messageOf } from "../../base/errors.js";
-import { encodingOf } from "../../base/text.js";
+import { decodeExactly } from "../../base/text.js";
 import { isRecord } from "../../core/is-record.js";
 import { HttpProblem } from "./exchange.js";
 import { cut } from "./inspect/excerpt.js";
@@ -17,10 +17,9 @@ export function parseBody(bytes: Uint8Array): Fields {
   if (bytes.length === 0) return {};
   let value: unknown;
   try {
-    value = JSON.parse(new TextDecoder(encodingOf(bytes), { fatal: true }).decode(bytes));
+    value = JSON.parse(decodeExactly(bytes));
   } catch (error) {
-    const reason = messageOf(error);
-    throw new HttpProblem(400, "invalid_json", `the body is not JSON: ${reason}`);
+    throw new HttpProblem(400, "invalid_json", `the body is not JSON: ${messageOf(error)}`);
   }
   if (!isRecord(value)) throw new HttpProblem(400, "bad_request", "the body is not a JSON object");
   return value;

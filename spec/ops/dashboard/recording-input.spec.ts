@@ -26,6 +26,10 @@ it.each(ENCODINGS)("a recording and the output of rxraft events open in %s", asy
   }
 });
 
+it("a recording in UTF-16 without a byte order mark is refused, with the encodings that work", async () => {
+  await expect(open(Buffer.from(recording, "utf16le"))).rejects.toThrow("UTF-8, or UTF-16 with a byte order mark");
+});
+
 describe("the metrics in a recording of an earlier release", () => {
   const fields =
     "seq nodeId runId fatalError role term votedFor persistedTerm leaderId electionsPaused leadership lastLog persisted committed applied snapshot compacted membership replication unreachable lastQuorumAckAt counters latencies pendingProposals eventLoopStallMaxMs";

@@ -6,6 +6,7 @@ import { credentialsOf } from "../../../lib/cli/client-command.js";
 import { type Credentials, loadCredentials } from "../../../lib/cli/serve-credentials.js";
 import { createLog } from "../../../lib/cli/serve-log.js";
 import type { ServeFlags } from "../../../lib/cli/serve.js";
+import { ConfigError } from "../../../lib/base/errors.js";
 import { CliError } from "../../../lib/cli/terminal.js";
 import type { OpsRequest } from "../../../lib/ops/http/index.js";
 import { TcpTransport } from "../../../lib/node/transport/tcp.js";
@@ -61,6 +62,24 @@ describe.each(ENCODINGS)("text in %s", (_, encode) => {
   });
 });
 
+describe("text in UTF-16 without a byte order mark", () => {
+  const message = "UTF-8, or UTF-16 with a byte order mark";
+
+  it("is refused in a file, with the encodings that work", async () => {
+    const loaded = load({ tokens: saved("tokens", Buffer.from(TOKENS, "utf16le")) });
+    await expect(loaded).rejects.toThrow(CliError);
+    await expect(loaded).rejects.toThrow(message);
+  });
+
+  it.each(["ca", "cert", "key"] as const)("is refused in tls.%s, with the encodings that work", (name) => {
+    const tls = { ca: authority.pem, cert, key };
+    const open = (): unknown =>
+      new TcpTransport({ listen: "127.0.0.1:0", tls: { ...tls, [name]: Buffer.from(tls[name], "utf16le") } });
+    expect(open).toThrow(ConfigError);
+    expect(open).toThrow(message);
+  });
+});
+
 describe("a file that is no text", () => {
   it("is refused with its cause", async () => {
     const utf32 = Buffer.from(Uint32Array.from(`\ufeff${TOKENS}`, (letter) => letter.charCodeAt(0)).buffer);
@@ -79,7 +98,7 @@ describe("a file that is no text", () => {
 
 it.each(["utf8", "utf16le"] as const)("any bytes in a tokens file in %s give tokens or a usage error", (encoding) =>
   fuzz(
-    Buffer.from(TOKENS, encoding),
+    Buffer.from(`\ufeff${TOKENS}`, encoding),
     async (bytes) => expect(roleOf(await load({ tokens: saved("tokens", bytes) }), READ)).not.toBe("admin"),
     (error) => error instanceof CliError && error.exitCode === 2 && !error.message.includes("0123456789"),
     100,

@@ -1,3 +1,4 @@
+import { ENCODINGS } from "../../support/encodings.js";
 import { eventually } from "../../support/eventually.js";
 import { HttpFixture, refusal } from "../../support/http-fixture.js";
 
@@ -139,6 +140,18 @@ describe("bad HTTP requests", () => {
       const reply = await http.send("PUT", "/kv/a", { body: '{"a":', headers: { "Content-Type": type } });
       expect(refusal(reply)).toMatchObject({ status: 400, code: "invalid_json" });
     }
+  });
+
+  it.each(ENCODINGS)("an administrative body is read in %s", async (_, encode) => {
+    await open();
+    expect(await http.send("POST", "/elections", { body: encode('{"paused":true}\n') })).toMatchObject({ status: 200 });
+  });
+
+  it("an administrative body in UTF-16 without a byte order mark is refused, with the encodings that work", async () => {
+    await open();
+    const reply = await http.send("POST", "/elections", { body: Buffer.from('{"paused":true}', "utf16le") });
+    const message = expect.stringContaining("UTF-16 with a byte order mark");
+    expect(refusal(reply)).toMatchObject({ status: 400, code: "invalid_json", message });
   });
 
   it.each<[string, string, string, string[]]>([

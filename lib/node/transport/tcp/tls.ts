@@ -4,7 +4,7 @@ import tls, { createSecureContext, type SecureContextOptions } from "node:tls";
 import { isDeepStrictEqual } from "node:util";
 import { messageOf, TransportError } from "../../../base/errors.js";
 import type { TransportIdentity } from "../../../base/ports.js";
-import { decodeText } from "../../../base/text.js";
+import { decodeText, TEXT_ENCODINGS } from "../../../base/text.js";
 import type { Timers } from "../../../base/real-clock.js";
 import type { NodeId } from "../../../core/entry.js";
 import { type Validity, validityOf } from "./certificate-expiry.js";
@@ -243,7 +243,7 @@ function privateKeyIn(key: Pem, passphrase: string | undefined): KeyObject {
 function notPem(name: string, kind: string, text: string, cause: unknown): Error {
   const hint = /-----(\\r)?\\n/.test(text)
     ? "; its line breaks are written as a backslash and an n, so replace them by real line breaks"
-    : "";
+    : `; it must be text in ${TEXT_ENCODINGS}`;
   return new Error(`${name} is not ${kind} in PEM${hint}`, { cause });
 }
 
