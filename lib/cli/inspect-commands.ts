@@ -1,5 +1,6 @@
 /** The commands that show the data of a store whose `opsHandler` has `inspect: true`. */
 import { printable } from "../base/printable.js";
+import { count } from "../events/words.js";
 import {
   actionTextOf,
   causeOf,
@@ -13,7 +14,7 @@ import { type ClientCommand, type ClientContext, print, table } from "./client-c
 import { jsonOf, refusalError, refusalOf } from "./cluster-client.js";
 import { followStream } from "./follow-stream.js";
 import type { HttpReply } from "./http-client.js";
-import { CliError, EXIT, interruptedExit, number, type Style, unlessInterrupted } from "./terminal.js";
+import { CliError, EXIT, interruptedExit, type Style, unlessInterrupted } from "./terminal.js";
 import { TransitionSources } from "./transition-sources.js";
 
 const NEEDS = `
@@ -86,7 +87,7 @@ async function printPage(context: ClientContext, resource: string, params: Param
   const page = jsonOf(unlessOff(await context.cluster.anyNode("GET", url))) as ValuePage;
   print(context, page, () => linesOf(page, context.terminal.style));
   if (page.next !== null && context.flags.json !== true)
-    context.notes.line(`${number((page.size ?? 0) - page.next)} more; go on with --offset ${page.next}`);
+    context.notes.line(`${count((page.size ?? 0) - page.next)} more; go on with --offset ${page.next}`);
   return EXIT.ok;
 }
 

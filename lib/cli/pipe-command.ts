@@ -1,7 +1,6 @@
-import { list } from "../events/words.js";
+import { count, list } from "../events/words.js";
 import type { PipeReset } from "../ops/http/pipe-reset.js";
 import type { PipeSkip } from "../ops/http/pipe-skip.js";
-import { count } from "../ops/status/words.js";
 import { type ClientCommand, type ClientContext, print } from "./client-command.js";
 import { jsonCall, jsonOf, refusalOf } from "./cluster-client.js";
 import { CliError, EXIT } from "./terminal.js";

@@ -1,6 +1,6 @@
 import type { PipeStatus } from "../core/application-events.js";
+import { count, duration } from "../events/words.js";
 import { describeFullness } from "../ops/status/pipes.js";
-import { count, duration } from "../ops/status/words.js";
 import type { Style } from "./terminal.js";
 
 /** The line of a pipe in `rxraft status`. */

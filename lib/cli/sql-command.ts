@@ -1,9 +1,9 @@
 import { randomUUID } from "node:crypto";
 import { printable, shellWord } from "../base/printable.js";
 import { decodeExactly, TEXT_ENCODINGS } from "../base/text.js";
+import { count } from "../events/words.js";
 import { cut } from "../ops/http/inspect/excerpt.js";
 import { SQL_LIMITS, type SqlAnswer, type SqlRequest, type SqlResult, type SqlValue } from "../ops/http/sql-route.js";
-import { count } from "../ops/status/words.js";
 import { adviceOnSlowScript, IMPORT_ADVICE } from "../sqlite/text/export-script.js";
 import { type Cell, type ClientCommand, type ClientContext, print, table } from "./client-command.js";
 import { jsonCall, jsonOf, LostAnswerError, refusalOf, REPLY_MARGIN_MS } from "./cluster-client.js";

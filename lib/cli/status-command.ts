@@ -3,13 +3,12 @@ import type { PipeStatus } from "../core/application-events.js";
 import type { Problem } from "../core/problem.js";
 import { ofNode } from "../core/entry.js";
 import type { Comparison, UnfitReason } from "../core/events.js";
+import { capitalized, describeBytes, timeText } from "../events/words.js";
 import { pipesAmong } from "../ops/status/pipes.js";
 import { verdictAmong, verdictLine } from "../ops/status/verdict.js";
 import type { RaftMetrics } from "../events/metrics.js";
 import { describeUnfit } from "../events/text.js";
-import { describeBytes, timeText } from "../events/words.js";
 import { httpOf } from "../ops/http/member-report.js";
-import { capitalized } from "../ops/status/words.js";
 import { historyIn } from "../remote/watch/trusted-addresses.js";
 import {
   type Cell,

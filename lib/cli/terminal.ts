@@ -144,13 +144,3 @@ export async function unlessInterrupted<T, U>(
     throw error;
   }
 }
-
-/** `1.23 s`. */
-export function seconds(durationMs: number): string {
-  return `${(durationMs / 1000).toFixed(2)} s`;
-}
-
-/** `12,345`. */
-export function number(value: number): string {
-  return value.toLocaleString("en-US");
-}

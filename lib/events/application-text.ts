@@ -7,7 +7,7 @@ import type {
   SlotChange,
 } from "../core/application-events.js";
 import type { EventOf } from "../core/events.js";
-import { claimantText, type Kind, ms, some, timeText, warnIf } from "./words.js";
+import { claimantText, count, duration, type Kind, timeText, warnIf } from "./words.js";
 
 export const APPLICATION_KINDS: { readonly [K in keyof ApplicationEventBodies]: Kind<EventOf<K>> } = {
   // — Locks and schedules, on every member —
@@ -20,7 +20,7 @@ export const APPLICATION_KINDS: { readonly [K in keyof ApplicationEventBodies]: 
   TablesCounted: [
     "debug",
     (e, node) =>
-      `${node} has ${e.isLoaded ? "loaded " : ""}${some(e.locks, "lock")}, ${some(e.claims, "claim")}, ${some(e.schedules, "schedule")}, ${some(e.sessions, "session")}, ${some(e.keys, "key")} and ${some(e.timers, "timer")}`,
+      `${node} has ${e.isLoaded ? "loaded " : ""}${count(e.locks, "lock")}, ${count(e.claims, "claim")}, ${count(e.schedules, "schedule")}, ${count(e.sessions, "session")}, ${count(e.keys, "key")} and ${count(e.timers, "timer")}`,
   ],
   SlotsOverdue: [
     (e) => warnIf(e.count > 0),
@@ -32,13 +32,13 @@ export const APPLICATION_KINDS: { readonly [K in keyof ApplicationEventBodies]: 
 
   // — Actions, timers and wills, on every member —
   // Any client can cause it, so it must not fill a log.
-  ActionsRefused: ["debug", (e, node) => `${node} has refused ${some(e.count, "action")} up to entry ${e.index}`],
+  ActionsRefused: ["debug", (e, node) => `${node} has refused ${count(e.count, "action")} up to entry ${e.index}`],
   TimersFired: [
     (e) => (e.failed > 0 ? "warn" : "debug"),
     (e) =>
-      `entry ${e.index} has fired ${some(e.count, "timer")}${e.error === null ? "" : `; ${e.failed} failed${namesOf(e.failedNames)}: ${e.error}`}`,
+      `entry ${e.index} has fired ${count(e.count, "timer")}${e.error === null ? "" : `; ${e.failed} failed${namesOf(e.failedNames)}: ${e.error}`}`,
   ],
-  ClientsGone: ["debug", (e) => `entry ${e.index} has made the wills of ${some(e.clients.length, "client")} due`],
+  ClientsGone: ["debug", (e) => `entry ${e.index} has made the wills of ${count(e.clients.length, "client")} due`],
 
   // — Pipes —
   PipeStarted: ["info", (e) => `the pipe ${quoted(e.name)} gets every transition after entry ${e.index}`],
@@ -51,11 +51,11 @@ export const APPLICATION_KINDS: { readonly [K in keyof ApplicationEventBodies]: 
   StreamsChanged: [
     "debug",
     (e, node) =>
-      `${node} has ${some(e.streams, "stream")}: ${firstOf(e.changes, ({ owner, user, change }) => `that of ${claimantText(owner, user)} was ${change}`)}`,
+      `${node} has ${count(e.streams, "stream")}: ${firstOf(e.changes, ({ owner, user, change }) => `that of ${claimantText(owner, user)} was ${change}`)}`,
   ],
   // Anybody can cause it, so it must not fill a log.
-  RequestsDenied: ["debug", (e, node) => `${node} denied ${some(e.count, "request")} as ${e.reason}`],
-  WritesShed: ["debug", (e, node) => `${node} is overloaded, and has refused ${some(e.count, "write")}`],
+  RequestsDenied: ["debug", (e, node) => `${node} denied ${count(e.count, "request")} as ${e.reason}`],
+  WritesShed: ["debug", (e, node) => `${node} is overloaded, and has refused ${count(e.count, "write")}`],
   BackupTaken: ["info", (e, node) => `${node} gave out a backup of ${e.bytes} bytes, through entry ${e.last.index}`],
 
   // — Any store, of itself —
@@ -70,14 +70,14 @@ export const APPLICATION_KINDS: { readonly [K in keyof ApplicationEventBodies]: 
   OwnLocksChanged: [
     "debug",
     (e, node) =>
-      `${node} holds ${some(e.locksHeld, "lock")}: ${firstOf(e.changes, ({ name, change }) => `${quoted(name)} was ${change}`)}`,
+      `${node} holds ${count(e.locksHeld, "lock")}: ${firstOf(e.changes, ({ name, change }) => `${quoted(name)} was ${change}`)}`,
   ],
   LockLost: ["warn", (e, node) => `${node} has lost the lock ${quoted(e.name)}: ${e.reason}`],
   JobStarted: ["debug", (e, node) => `${describeRun(e)} has started on ${node}`],
   JobEnded: [
     (e) => (e.outcome === "failed" ? "warn" : "debug"),
     (e, node) =>
-      `${describeRun(e)} ${e.outcome === "aborted" ? "was" : "has"} ${e.outcome} on ${node} after ${ms(e.ms)}${e.error === null ? "" : `: ${e.error}`}`,
+      `${describeRun(e)} ${e.outcome === "aborted" ? "was" : "has"} ${e.outcome} on ${node} after ${duration(e.ms)}${e.error === null ? "" : `: ${e.error}`}`,
   ],
 
   // — Errors and warnings —
@@ -86,7 +86,7 @@ export const APPLICATION_KINDS: { readonly [K in keyof ApplicationEventBodies]: 
     (e, node) =>
       e.source === "job"
         ? `the job ${quoted(e.subject)} has a problem on ${node}: ${e.error}`
-        : `the ${e.source} of ${node} has had ${some(e.count, "error")} in ${quoted(e.subject)} (${e.error}); its onError has the details`,
+        : `the ${e.source} of ${node} has had ${count(e.count, "error")} in ${quoted(e.subject)} (${e.error}); its onError has the details`,
   ],
   WarningRaised: ["warn", (e) => e.message],
   ProblemsReported: [
@@ -127,7 +127,7 @@ function describeOverdue({ name, slot }: ScheduleSlot): string {
 }
 
 function describePipe({ name, waitsFor, backlog }: PipeStatus): string {
-  const standing = waitsFor === null ? `is ${some(backlog, "transition")} behind` : `has not started: ${waitsFor}`;
+  const standing = waitsFor === null ? `is ${count(backlog, "transition")} behind` : `has not started: ${waitsFor}`;
   return `the pipe ${quoted(name)} ${standing}`;
 }
 

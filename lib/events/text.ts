@@ -4,7 +4,7 @@ import { type Configuration, isJoint } from "../core/configuration.js";
 import type { EventOf, EventType, RaftEvent, Role, UnfitReason } from "../core/events.js";
 import { APPLICATION_KINDS } from "./application-text.js";
 import { describeComparison, describeDifference, describeLackOfTime, describeNotCompared } from "./comparison-text.js";
-import { type Kind, ms, some, warnIf } from "./words.js";
+import { count, duration, type Kind, warnIf } from "./words.js";
 
 /**
  * How much an event matters. Each severity is also the name of a method of `console` and of `pino`.
@@ -99,24 +99,25 @@ const KINDS = /* @__PURE__ */ ((): { readonly [K in EventType]: Kind<EventOf<K>>
     (e) => (e.reason === "requested" ? "info" : "error"),
     (e, node) => `${node} stopped${because(e.reason)}`,
   ],
-  EventLoopStalled: ["warn", (e, node) => `${node} was blocked or paused for ${ms(e.stalledMs)}`],
+  EventLoopStalled: ["warn", (e, node) => `${node} was blocked or paused for ${duration(e.stalledMs)}`],
   ClockDiffers: [
     (e) => warnIf(e.aheadMs !== 0),
     ({ aheadMs }, node) =>
       aheadMs === 0
         ? `the clock of ${node} agrees with the majority's again`
-        : `the clock of ${node} is ${ms(Math.abs(aheadMs))} ${aheadMs > 0 ? "ahead of" : "behind"} the majority's; correct it`,
+        : `the clock of ${node} is ${duration(Math.abs(aheadMs))} ${aheadMs > 0 ? "ahead of" : "behind"} the majority's; correct it`,
   ],
 
   // — Elections and leadership —
-  ElectionTimeoutElapsed: ["debug", (e, node) => `${node} has heard from no leader for ${ms(e.timeoutMs)}`],
+  ElectionTimeoutElapsed: ["debug", (e, node) => `${node} has heard from no leader for ${duration(e.timeoutMs)}`],
   ElectionTimeoutExtended: [
     "info",
-    (e, node) => `${node} waits longer for the leader, because its own timer was ${ms(e.lateMs)} late`,
+    (e, node) => `${node} waits longer for the leader, because its own timer was ${duration(e.lateMs)} late`,
   ],
   QuorumCheckExtended: [
     "info",
-    (e, node) => `${node} waits longer for its followers, because it was itself paused or busy for ${ms(e.sleptMs)}`,
+    (e, node) =>
+      `${node} waits longer for its followers, because it was itself paused or busy for ${duration(e.sleptMs)}`,
   ],
   ElectionsPaused: ["info", (_, node) => `${node} is paused: it starts an election only if no other node wins one`],
   ElectionsResumed: ["info", (_, node) => `${node} may start elections again`],
@@ -134,7 +135,7 @@ const KINDS = /* @__PURE__ */ ((): { readonly [K in EventType]: Kind<EventOf<K>>
   VoteRejected: ["debug", (e, node) => `${node} ${vote(false, e.preVote)} for ${e.to}${because(e.reason)}`],
   ElectionDelayed: ["warn", (e) => e.message],
   VoteReceived: ["debug", (e, node) => `${e.from} ${vote(e.granted, e.preVote)} for ${node}`],
-  ElectionWon: ["info", (e, node) => `${node} won the election after ${ms(e.durationMs)}`],
+  ElectionWon: ["info", (e, node) => `${node} won the election after ${duration(e.durationMs)}`],
   ElectionLost: [
     "info",
     (e, node) =>
@@ -188,7 +189,10 @@ const KINDS = /* @__PURE__ */ ((): { readonly [K in EventType]: Kind<EventOf<K>>
 
   // — Log —
   LatestLog: ["debug", (e, node) => `${node} added ${entries(e.first, e.logId.index)} to its log`],
-  EntriesPersisted: ["debug", (e, node) => `${node} saved its log up to entry ${e.through.index} in ${ms(e.ioMs)}`],
+  EntriesPersisted: [
+    "debug",
+    (e, node) => `${node} saved its log up to entry ${e.through.index} in ${duration(e.ioMs)}`,
+  ],
   LogTruncated: [
     "info",
     ({ after, removed }, node) =>
@@ -201,7 +205,7 @@ const KINDS = /* @__PURE__ */ ((): { readonly [K in EventType]: Kind<EventOf<K>>
   ],
   EntriesApplied: [
     "debug",
-    (e, node) => `${node} applied the log up to entry ${e.to.index} to its state in ${ms(e.applyMs)}`,
+    (e, node) => `${node} applied the log up to entry ${e.to.index} to its state in ${duration(e.applyMs)}`,
   ],
   LogCompacted: [
     "info",
@@ -238,7 +242,8 @@ const KINDS = /* @__PURE__ */ ((): { readonly [K in EventType]: Kind<EventOf<K>>
   ReplicationProgressed: ["debug", (e, node) => `${node} knows that ${e.peer} has the log up to entry ${e.matched}`],
   PeerContacted: [
     "debug",
-    (e, node) => `${e.peer} answered the heartbeat of node ${node}${e.rttMs === null ? "" : ` in ${ms(e.rttMs)}`}`,
+    (e, node) =>
+      `${e.peer} answered the heartbeat of node ${node}${e.rttMs === null ? "" : ` in ${duration(e.rttMs)}`}`,
   ],
   QuorumAcknowledged: ["debug", (_, node) => `the majority has confirmed that node ${node} still leads`],
 
@@ -247,13 +252,14 @@ const KINDS = /* @__PURE__ */ ((): { readonly [K in EventType]: Kind<EventOf<K>>
   SnapshotFailed: ["error", (e, node) => `${node} could not save a snapshot: ${e.error}`],
   SnapshotSaved: [
     "info",
-    (e, node) => `${node} saved a snapshot of its state at entry ${e.last.index}: ${e.bytes} bytes in ${ms(e.ms)}`,
+    (e, node) =>
+      `${node} saved a snapshot of its state at entry ${e.last.index}: ${e.bytes} bytes in ${duration(e.ms)}`,
   ],
   SnapshotSent: [
     (e) => warnIf(e.outcome === "failed"),
     (e, node) =>
       e.outcome === "acknowledged"
-        ? `${e.peer} got a snapshot from ${node} in ${ms(e.ms)}`
+        ? `${e.peer} got a snapshot from ${node} in ${duration(e.ms)}`
         : `${e.peer} did not get the snapshot from ${node}${becauseOfPeer(e.outcome === "superseded" ? "resent" : e.outcome, node, e.peer)}`,
   ],
   SnapshotReceived: [
@@ -263,10 +269,10 @@ const KINDS = /* @__PURE__ */ ((): { readonly [K in EventType]: Kind<EventOf<K>>
   SnapshotInstalled: ["info", (e, node) => `${node} caught up to entry ${e.last.index} with the leader's snapshot`],
 
   // — Clients —
-  ProposalsAccepted: ["debug", (e, node) => `the leader added ${some(e.count, "command")} from ${node} to its log`],
+  ProposalsAccepted: ["debug", (e, node) => `the leader added ${count(e.count, "command")} from ${node} to its log`],
   ProposalForwarded: [
     "debug",
-    (e, node) => `${node} passed a command to the leader ${e.to}; it was ${e.outcome} after ${ms(e.ms)}`,
+    (e, node) => `${node} passed a command to the leader ${e.to}; it was ${e.outcome} after ${duration(e.ms)}`,
   ],
   TracedProposalAnswered: [
     "debug",
@@ -275,14 +281,20 @@ const KINDS = /* @__PURE__ */ ((): { readonly [K in EventType]: Kind<EventOf<K>>
         ? `${node} added a traced command from ${from} to its log`
         : `${node} refused a traced command from ${from} with the code "${refusal}"`,
   ],
-  ProposalRejected: ["debug", (e, node) => `${node} refused ${some(e.count, "command")}${because(e.reason)}`],
-  ProposalsDropped: ["debug", (e, node) => `${node} has no result for ${some(e.count, "command")}${because(e.reason)}`],
-  ProposalsCommitted: ["debug", (e, node) => `${node} completed ${some(e.count, "command")} within ${ms(e.commitMs)}`],
-  ReadServed: ["debug", (e, node) => `${node} answered ${some(e.count, "read")} ${READ_MODES[e.mode]}`],
+  ProposalRejected: ["debug", (e, node) => `${node} refused ${count(e.count, "command")}${because(e.reason)}`],
+  ProposalsDropped: [
+    "debug",
+    (e, node) => `${node} has no result for ${count(e.count, "command")}${because(e.reason)}`,
+  ],
+  ProposalsCommitted: [
+    "debug",
+    (e, node) => `${node} completed ${count(e.count, "command")} within ${duration(e.commitMs)}`,
+  ],
+  ReadServed: ["debug", (e, node) => `${node} answered ${count(e.count, "read")} ${READ_MODES[e.mode]}`],
   SessionOpened: ["debug", (e) => `session ${e.session} was opened`],
   SessionExpired: [
     (e) => warnIf(e.reason === "evicted"),
-    (e) => `session ${e.session} ended after ${ms(e.idleMs)} without use${because(e.reason)}`,
+    (e) => `session ${e.session} ended after ${duration(e.idleMs)} without use${because(e.reason)}`,
   ],
   SessionClosed: ["debug", (e) => `session ${e.session} was closed by its client`],
 
@@ -301,7 +313,7 @@ const KINDS = /* @__PURE__ */ ((): { readonly [K in EventType]: Kind<EventOf<K>>
   InitialIgnored: ["warn", (e) => e.message],
 
   // — Storage, network and reporter —
-  StorageStalled: ["warn", (e, node) => `${node} has been waiting ${ms(e.ms)} for a write to its disk`],
+  StorageStalled: ["warn", (e, node) => `${node} has been waiting ${duration(e.ms)} for a write to its disk`],
   StorageFull: [
     "error",
     (e, node) =>
@@ -357,11 +369,11 @@ const KINDS = /* @__PURE__ */ ((): { readonly [K in EventType]: Kind<EventOf<K>>
   ],
   MessagesDropped: [
     "debug",
-    (e, node) => `${node} dropped ${some(e.count, "message")}, which did not fit into its ${e.queue} queue`,
+    (e, node) => `${node} dropped ${count(e.count, "message")}, which did not fit into its ${e.queue} queue`,
   ],
   SubscriberFailed: [
     "error",
-    (e, node) => `an event listener of node ${node} threw ${some(e.count, "error")}: ${e.error}`,
+    (e, node) => `an event listener of node ${node} threw ${count(e.count, "error")}: ${e.error}`,
   ],
 
   ...APPLICATION_KINDS,

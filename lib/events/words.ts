@@ -1,4 +1,4 @@
-/** The parts from which the texts of events are made. */
+/** The parts from which texts are made: those of events, of the dashboard and of the `rxraft` command. */
 import { printable } from "../base/printable.js";
 import type { Severity } from "./text.js";
 
@@ -12,8 +12,10 @@ export function warnIf(isWrong: boolean): Severity {
   return isWrong ? "warn" : "info";
 }
 
-export function some(count: number, noun: string): string {
-  return `${count} ${noun}${count === 1 ? "" : "s"}`;
+/** "12,345", or "1 entry" and "2.5 entries". */
+export function count(value: number, singular?: string, plural = `${singular ?? ""}s`): string {
+  const digits = (Math.round(value * 10) / 10).toLocaleString("en");
+  return singular === undefined ? digits : `${digits} ${value === 1 ? singular : plural}`;
 }
 
 /** "a", "a and b", or "a, b and c". */
@@ -21,8 +23,16 @@ export function list(names: Iterable<string>): string {
   return new Intl.ListFormat("en-GB").format(names);
 }
 
-export function ms(duration: number): string {
-  return `${duration < 10 ? duration.toFixed(1) : Math.round(duration)} ms`;
+export function duration(ms: number): string {
+  const short = (value: number): number => Number(value.toFixed(value < 10 ? 1 : 0));
+  if (ms < 500) return `${short(ms)} ms`;
+  if (ms < 120_000) return `${short(ms / 1000)} s`;
+  if (ms < 7_200_000) return `${Math.round(ms / 60_000)} min`;
+  return ms < 172_800_000 ? `${short(ms / 3_600_000)} h` : `${Math.round(ms / 86_400_000)} days`;
+}
+
+export function capitalized(text: string): string {
+  return text.charAt(0).toUpperCase() + text.slice(1);
 }
 
 /** A time in ms since 1970, for a message. A client may have chosen one that no date can hold. */

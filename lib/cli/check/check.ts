@@ -1,4 +1,5 @@
 import { unlessAborted } from "../../base/waits.js";
+import { count, duration } from "../../events/words.js";
 import {
   exitText,
   leaderOf,
@@ -13,7 +14,7 @@ import {
 import type { Subscription } from "rxjs";
 import { tailEvents } from "../event-tail.js";
 import type { HttpClient } from "../http-client.js";
-import { number, seconds, type Terminal } from "../terminal.js";
+import type { Terminal } from "../terminal.js";
 import { Changes } from "./changes.js";
 import { GapTracker, SnapshotWatch } from "./events.js";
 import {
@@ -104,7 +105,7 @@ export class Check {
     );
     this.#say(
       "leader",
-      `${leader.member.id} leads term ${leader.term}; all nodes ready ${seconds(now() - startedAt)} after the start`,
+      `${leader.member.id} leads term ${leader.term}; all nodes ready ${duration(now() - startedAt)} after the start`,
     );
   }
 
@@ -123,23 +124,23 @@ export class Check {
       clients: CLIENTS,
       signal: AbortSignal.any([signal, stop.signal]),
       now,
-      onAcknowledged: (count, sentAtMs) => {
-        if (count % 100 === 0) terminal.progress(`writing ${number(count)} of ${number(keys)}`);
-        acknowledgements.note(count, sentAtMs);
+      onAcknowledged: (done, sentAtMs) => {
+        if (done % 100 === 0) terminal.progress(`writing ${count(done)} of ${count(keys)}`);
+        acknowledgements.note(done, sentAtMs);
       },
     });
     const failover = this.#failOver(acknowledgements, () => (hasFailedOver = true));
     try {
       const [written, { killed, killedTerm, writesBefore, failoverMs }] = await Promise.all([writing, failover]);
       const elapsedMs = now() - startedAt;
-      const count = written.revisions.length;
+      const total = written.revisions.length;
       this.#say(
         "writes",
-        `${number(count)} acknowledged in ${seconds(elapsedMs)} (${number(Math.round((count / elapsedMs) * 1000))} a second) through all nodes; ${written.retries.text}`,
+        `${count(total)} acknowledged in ${duration(elapsedMs)} (${count(Math.round((total / elapsedMs) * 1000))} a second) through all nodes; ${written.retries.text}`,
       );
       this.#say(
         "kills",
-        `1: ${killed.id}, leader of term ${killedTerm}, with SIGKILL after ${number(writesBefore)} writes`,
+        `1: ${killed.id}, leader of term ${killedTerm}, with SIGKILL after ${count(writesBefore)} writes`,
       );
       this.#say("failover", `${Math.round(failoverMs)} ms from the kill to the next acknowledged write`);
       const leader = await poll(() => leaderOf(client, cluster.members), signal, "a leader");
@@ -180,8 +181,8 @@ export class Check {
       clients: CLIENTS_DURING_CHANGES,
       signal: AbortSignal.any([signal, stop.signal]),
       now,
-      onAcknowledged: (count) => {
-        if (count % 100 === 0) terminal.progress(`changing members, ${number(count)} more writes`);
+      onAcknowledged: (done) => {
+        if (done % 100 === 0) terminal.progress(`changing members, ${count(done)} more writes`);
       },
     });
     const changing = this.#change(
@@ -204,7 +205,7 @@ export class Check {
     ).finally(() => (isDone = true));
     try {
       const [written] = await Promise.all([writing, changing]);
-      this.#say("meanwhile", `${number(written.revisions.length)} more writes acknowledged; ${written.retries.text}`);
+      this.#say("meanwhile", `${count(written.revisions.length)} more writes acknowledged; ${written.retries.text}`);
       return written;
     } catch (error) {
       stop.abort(error);
@@ -227,7 +228,7 @@ export class Check {
     );
     this.#say(
       "snapshots",
-      `${this.#snapshots.saved} taken; sent ${this.#snapshots.sent.join(", ")}; ${joiner.id} began empty and was restored through index ${number(installed)} (the log was compacted through ${number(done.compactedThrough)})`,
+      `${this.#snapshots.saved} taken; sent ${this.#snapshots.sent.join(", ")}; ${joiner.id} began empty and was restored through index ${count(installed)} (the log was compacted through ${count(done.compactedThrough)})`,
     );
     this.#say(
       "members",
@@ -240,8 +241,8 @@ export class Check {
     const startedAt = now();
     const total = written.revisions.length * this.#members.length;
     const targets = this.#members.map((member) => httpTarget(client, member));
-    const onRead = (count: number): void => {
-      if (count % 500 === 0) terminal.progress(`reading ${number(count)} of ${number(total)}`);
+    const onRead = (done: number): void => {
+      if (done % 500 === 0) terminal.progress(`reading ${count(done)} of ${count(total)}`);
     };
     const { reads, retries, violations } = await verifyAll(targets, written, {
       clients: READERS_PER_NODE,
@@ -250,7 +251,7 @@ export class Check {
     });
     if (violations.length > 0)
       throw new Error(
-        `${number(violations.length)} acknowledged writes were not read back:\n${violations
+        `${count(violations.length)} acknowledged writes were not read back:\n${violations
           .slice(0, 10)
           .map((v) => `  ${v}`)
           .join("\n")}`,
@@ -258,7 +259,7 @@ export class Check {
     const elapsedMs = now() - startedAt;
     this.#say(
       "reads",
-      `${number(reads)} linearizable in ${seconds(elapsedMs)} (${number(Math.round((reads / elapsedMs) * 1000))} a second), ${retries.text}; every acknowledged write is on each node`,
+      `${count(reads)} linearizable in ${duration(elapsedMs)} (${count(Math.round((reads / elapsedMs) * 1000))} a second), ${retries.text}; every acknowledged write is on each node`,
     );
   }
 
@@ -278,7 +279,7 @@ export class Check {
       );
     this.#say(
       "states",
-      `equal on all nodes: ${number(first?.keys ?? 0)} keys, index ${number(first?.index ?? 0)}, sha256 ${first?.sha256.slice(0, 16) ?? ""}…`,
+      `equal on all nodes: ${count(first?.keys ?? 0)} keys, index ${count(first?.index ?? 0)}, sha256 ${first?.sha256.slice(0, 16) ?? ""}…`,
     );
   }
 
@@ -306,7 +307,7 @@ export class Check {
     const runs = trackers.flatMap((tracker) => tracker.runs);
     this.#say(
       "events",
-      `${number(received)} received in ${runs.length} runs of ${trackers.length} nodes; gaps: ${problems.length}`,
+      `${count(received)} received in ${runs.length} runs of ${trackers.length} nodes; gaps: ${problems.length}`,
     );
     if (problems.length > 0)
       throw new Error(

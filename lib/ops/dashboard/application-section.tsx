@@ -1,14 +1,13 @@
 import type { ComponentChildren, VNode } from "preact";
 import { useMemo, useState } from "preact/hooks";
 import { printable } from "../../base/printable.js";
-import { list } from "../../events/words.js";
+import { count, duration, list } from "../../events/words.js";
 import {
   type ClientOverview,
   type LockOverview,
   overviewOf,
   type ScheduleOverview,
 } from "../../store/coordination/overview.js";
-import { count, duration } from "../status/words.js";
 import { type Application, applicationAt, type PipeOverview, type Scene } from "./application.js";
 import { Sentence, ToneSign } from "./badges.js";
 import { describeFullness, fullnessOf } from "../status/pipes.js";

@@ -1,8 +1,7 @@
 import type { ComponentType, RefObject, VNode } from "preact";
 import { useImperativeHandle, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
-import { list } from "../../events/words.js";
+import { count, duration, list } from "../../events/words.js";
 import type { NodeId, RaftMetrics } from "../../index.js";
-import { count, duration } from "../status/words.js";
 import { AddMember, Dialog, ManageNode, type Perform } from "./actions.js";
 import { ApplicationSection } from "./application-section.js";
 import { Sentence, STATUS_LABELS, ToneSign } from "./badges.js";

@@ -2,7 +2,7 @@ import type { VNode } from "preact";
 import { useLayoutEffect, useMemo, useRef } from "preact/hooks";
 import uPlot from "uplot";
 import "uplot/dist/uPlot.min.css";
-import { count, duration } from "../status/words.js";
+import { count, duration } from "../../events/words.js";
 import type { History } from "./history.js";
 import type { Span } from "./recording.js";
 import { seriesOf } from "./series.js";

@@ -4,9 +4,8 @@ import type { Problem } from "../../core/problem.js";
 import { hasEnded } from "../../events/problems/fold.js";
 import { joinProblems } from "../../events/problems/join.js";
 import { ruleOf } from "../../events/problems/rules.js";
-import { list } from "../../events/words.js";
+import { count, list } from "../../events/words.js";
 import type { NodeId, RaftMetrics } from "../../index.js";
-import { count } from "../status/words.js";
 import { type ClusterView, hasWitness, type NodeView, spareVoters, type Status, type Tone } from "./cluster.js";
 import { named, withNames } from "./words.js";
 

@@ -1,8 +1,8 @@
 import { messageOf } from "../../base/errors.js";
 import { isTime } from "../../base/fields.js";
+import { count, duration } from "../../events/words.js";
 import { initialMetrics, isEventType, type NodeId, type RaftEvent, type RaftMetrics } from "../../index.js";
 import { MAX_MESSAGE_CHARACTERS } from "../../remote/watch/sse-parser.js";
-import { count, duration } from "../status/words.js";
 import {
   checkedFold,
   compare,

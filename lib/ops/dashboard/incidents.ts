@@ -3,9 +3,8 @@
  * comes from an event; nothing is guessed. The input is a list of frames. A frame holds one notable event (`fact`) and
  * the state of the cluster after that event.
  */
-import { list } from "../../events/words.js";
+import { capitalized, duration, list } from "../../events/words.js";
 import type { EventOf, EventType, MembershipMetrics, NodeId } from "../../index.js";
-import { capitalized, duration } from "../status/words.js";
 import { type Frame, hasWitness, spareVoters, type Tone } from "./cluster.js";
 import { compare, countThrough, endOf, type Item, type Moment, sentenceOf } from "./facts.js";
 import { deadHolders } from "./lock-incidents.js";

@@ -1,9 +1,8 @@
 /** The incidents in which the holder of a lock has stopped renewing it, and what has become of the lock. */
 import { printable } from "../../base/printable.js";
-import { list } from "../../events/words.js";
+import { count, list } from "../../events/words.js";
 import { STAND_IN } from "../../store/coordination/wait-after-recovery.js";
 import type { LockChange } from "../../core/application-events.js";
-import { count } from "../status/words.js";
 import type { Frame } from "./cluster.js";
 import type { Incident } from "./incidents.js";
 import { clock, named } from "./words.js";

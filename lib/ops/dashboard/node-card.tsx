@@ -1,8 +1,7 @@
 import type { ComponentChildren, VNode } from "preact";
 import { ofNode } from "../../core/entry.js";
-import { list } from "../../events/words.js";
+import { count, duration, list } from "../../events/words.js";
 import type { NodeId, RaftMetrics } from "../../index.js";
-import { count, duration } from "../status/words.js";
 import { Sentence, STATUS_LABELS } from "./badges.js";
 import type { ClusterView, NodeView } from "./cluster.js";
 import { GLOSSARY, named, withNames } from "./words.js";

@@ -5,9 +5,9 @@
 import { isTime } from "../../base/fields.js";
 import { decoderOf, TEXT_ENCODINGS } from "../../base/text.js";
 import { isRecord } from "../../core/is-record.js";
+import { count, duration } from "../../events/words.js";
 import { EVENT_SCHEMA_VERSION, type NodeId } from "../../index.js";
 import { MAX_MESSAGE_CHARACTERS } from "../../remote/watch/sse-parser.js";
-import { count, duration } from "../status/words.js";
 import { countThrough, endOf, type Fact, isEvent, isLink, type Item, type Moment, stateItem } from "./facts.js";
 import { History } from "./history.js";
 import { completedMetrics } from "./recorded-metrics.js";

@@ -1,7 +1,7 @@
 import type { VNode } from "preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
+import { count } from "../../events/words.js";
 import { EVENT_TYPES, type NodeId, type Severity } from "../../index.js";
-import { count } from "../status/words.js";
 import { Sentence, ToneSign } from "./badges.js";
 import { compare, countThrough, endOf, type Fact, type Moment, sentenceOf } from "./facts.js";
 import type { History } from "./history.js";

@@ -1,8 +1,8 @@
 import type { ComponentChildren, VNode } from "preact";
 import { useMemo } from "preact/hooks";
 import { printable } from "../../base/printable.js";
+import { count } from "../../events/words.js";
 import { causeOf, timeOf, type TransitionSummary } from "../../remote/watch/inspection.js";
-import { count } from "../status/words.js";
 import { actionOf, changedBy, type Line, linesOf } from "./transition-text.js";
 import { day, exactClock } from "./words.js";
 

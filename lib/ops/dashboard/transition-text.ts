@@ -1,11 +1,11 @@
 /** Words a transition for people. Its values are excerpts of JSON, which may be cut anywhere. */
+import { count } from "../../events/words.js";
 import {
   actionTextOf,
   type ChangeSummary,
   type StatementSummary,
   type TransitionSummary,
 } from "../../remote/watch/inspection.js";
-import { count } from "../status/words.js";
 
 interface Piece {
   readonly text: string;

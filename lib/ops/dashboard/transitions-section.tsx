@@ -3,9 +3,9 @@ import { useEffect, useMemo, useRef, useState } from "preact/hooks";
 import { catchError, exhaustMap, filter, map, of, timer } from "rxjs";
 import { messageOf } from "../../base/errors.js";
 import { printable } from "../../base/printable.js";
+import { count } from "../../events/words.js";
 import { patternsOf } from "../../remote/watch/filter-words.js";
 import type { TransitionPage } from "../../remote/watch/inspection.js";
-import { count } from "../status/words.js";
 import type { Inspect, TransitionsWanted } from "./source.js";
 import { TransitionRow } from "./transition-row.js";
 

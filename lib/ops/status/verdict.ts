@@ -2,7 +2,7 @@
 import { printable } from "../../base/printable.js";
 import type { Comparison } from "../../core/events.js";
 import { describeComparison } from "../../events/comparison-text.js";
-import { capitalized, duration } from "./words.js";
+import { capitalized, duration } from "../../events/words.js";
 
 /**
  * The newest verdict; null if no member compares. A difference comes first, because a member that has just started

@@ -230,7 +230,7 @@ describe("the account of a cluster", () => {
     const cluster = new ScriptedCluster();
     for (let i = 0; i < 4; i++, cluster.timeMs += 1000) cluster.emit("c", "StorageStalled");
     expect(accountOf(cluster.events).incidents).toEqual([
-      "c has been waiting 700 ms for a write to its disk. This recurred for 3 s.",
+      "c has been waiting 0.7 s for a write to its disk. This recurred for 3 s.",
     ]);
   });
 

@@ -4,7 +4,7 @@ import { DISK_PROBLEMS } from "../../../lib/events/problems/disk-rules.js";
 import { PIPE_PROBLEMS } from "../../../lib/events/problems/pipe-rules.js";
 import type { Rule } from "../../../lib/events/problems/rule.js";
 import { STATE_PROBLEMS } from "../../../lib/events/problems/state-rules.js";
-import { duration } from "../../../lib/ops/status/words.js";
+import { duration } from "../../../lib/events/words.js";
 
 export const PROBLEM_REFERENCE = "docs/reference/problems.md";
 

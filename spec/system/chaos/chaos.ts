@@ -4,7 +4,8 @@ import { Acknowledgements } from "../../../lib/cli/check/writes.js";
 import { ClusterClient } from "../../../lib/cli/cluster-client.js";
 import { metricsOf, poll, untilReady } from "../../../lib/cli/cluster.js";
 import { HttpClient } from "../../../lib/cli/http-client.js";
-import { shortMessageOf, number, seconds, type Terminal } from "../../../lib/cli/terminal.js";
+import { shortMessageOf, type Terminal } from "../../../lib/cli/terminal.js";
+import { count, duration } from "../../../lib/events/words.js";
 import { History } from "../../../lib/testing/linearizability.js";
 import { Dice } from "../../../lib/testing/simulation/plan.js";
 import type { KeyValueOperation, KeyValueResult } from "../simulation/key-value-model.js";
@@ -233,11 +234,11 @@ export class Chaos {
     const settlingAt = machineTime();
     await this.#settle();
     if (this.#laggedAt > begunAt && machineTime() > Math.max(this.#laggedAt, settlingAt) + ANSWERS_WITHIN_MS)
-      this.#problem(`after a lag, the members have not all answered within ${seconds(ANSWERS_WITHIN_MS)}`);
+      this.#problem(`after a lag, the members have not all answered within ${duration(ANSWERS_WITHIN_MS)}`);
     this.#remotes.excuse(begunAt, machineTime());
     for (const problem of await foldProblems(this.#cluster)) this.#problem(problem);
     this.#parts.terminal.line(
-      `        repaired; the next write was acknowledged ${seconds(servedAt - healedAt)} later`,
+      `        repaired; the next write was acknowledged ${duration(servedAt - healedAt)} later`,
     );
   }
 
@@ -301,10 +302,10 @@ export class Chaos {
     this.#verified.push(...this.#comparisons.verified);
     const { calls } = this.#history;
     const { keys } = this.#clients.registers;
-    this.#parts.terminal.progress(`checking whether ${number(calls.length)} calls are linearizable`);
+    this.#parts.terminal.progress(`checking whether ${count(calls.length)} calls are linearizable`);
     const complaint = judgeHistory(this.#history);
     if (complaint !== null) this.#problem(complaint);
-    else this.#verified.push(`${number(calls.length)} calls on ${number(keys.length)} keys are linearizable`);
+    else this.#verified.push(`${count(calls.length)} calls on ${count(keys.length)} keys are linearizable`);
   }
 
   /** Resolves with the index of the last change of a key. */
@@ -312,13 +313,13 @@ export class Chaos {
     const { members } = this.#cluster;
     const { ledger, registers } = this.#clients;
     const { keys, index } = await converge(this.#admin, members, SERVES_WITHIN_MS);
-    this.#verified.push(`the same ${number(keys)} keys on all nodes`);
+    this.#verified.push(`the same ${count(keys)} keys on all nodes`);
     for (const problem of ledger.doubles) this.#problem(problem);
     for (const member of members)
       for (const problem of await readBack(this.#admin, member, ledger, registers, this.#history))
         this.#problem(problem);
     this.#verified.push(
-      `each of ${number(ledger.count("acknowledged"))} acknowledged entries is on each node, none of ${number(ledger.count("refused"))} refused ones`,
+      `each of ${count(ledger.count("acknowledged"))} acknowledged entries is on each node, none of ${count(ledger.count("refused"))} refused ones`,
     );
     const folds = await foldProblems(this.#cluster);
     for (const problem of folds) this.#problem(problem);
@@ -379,7 +380,7 @@ export class Chaos {
     const { load } = this.#clients;
     this.#progress.show(
       share,
-      `${elapsed.toFixed(0)} s, ${this.#steps} steps, ${number(load.count("answered"))} calls answered, ${this.#problems.length} problems`,
+      `${elapsed.toFixed(0)} s, ${this.#steps} steps, ${count(load.count("answered"))} calls answered, ${this.#problems.length} problems`,
     );
   }
 

@@ -1,6 +1,7 @@
 import { systemClock } from "../../../lib/base/ports.js";
 import { poll } from "../../../lib/cli/cluster.js";
-import { shortMessageOf, number } from "../../../lib/cli/terminal.js";
+import { shortMessageOf } from "../../../lib/cli/terminal.js";
+import { count } from "../../../lib/events/words.js";
 import type { ChaosCluster, ChaosMember } from "./cluster.js";
 import { drawsIn, pipeProblems, rowProblems, type TicketRow } from "./database-checks.js";
 import type { DatabaseAnswer, DatabaseOrder } from "./database-host.js";
@@ -59,7 +60,7 @@ export class DatabaseClients {
       (error: unknown) => [shortMessageOf(error)],
     );
     const { values, processes } = readSink(this.cluster.plan.directory);
-    const { count, history } = this.#ledger;
+    const { count: acknowledged, history } = this.#ledger;
     const problems = [
       ...this.#ledger.problems(new Map([...tables].map(([node, its]) => [node, drawsIn(its)]))),
       ...rowProblems(tables, this.#returned),
@@ -70,9 +71,9 @@ export class DatabaseClients {
     ];
     const repeats = values.length - new Set(values.map(({ id }) => id)).size;
     const verified = [
-      `SQLite: all nodes have the same ${number(rows.length)} rows, and each of ${number(count)} acknowledged ones once`,
-      `SQLite: ${number(history.queries)} queries and all transactions are linearizable`,
-      `SQLite: the pipe delivered exactly these rows in order, from ${processes} processes, with ${number(repeats)} repeats`,
+      `SQLite: all nodes have the same ${count(rows.length)} rows, and each of ${count(acknowledged)} acknowledged ones once`,
+      `SQLite: ${count(history.queries)} queries and all transactions are linearizable`,
+      `SQLite: the pipe delivered exactly these rows in order, from ${processes} processes, with ${count(repeats)} repeats`,
     ];
     return { problems: problems.map((each) => `SQLite: ${each}`), verified: problems.length === 0 ? verified : [] };
   }

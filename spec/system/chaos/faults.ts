@@ -1,4 +1,4 @@
-import { seconds } from "../../../lib/cli/terminal.js";
+import { duration } from "../../../lib/events/words.js";
 import { burstProblems, isOverload } from "./overloads.js";
 import type { ChaosMember } from "./cluster.js";
 import type { LinkCondition } from "./connection.js";
@@ -96,7 +96,7 @@ const burst: Fault = async (context) => {
   const text = `each node dispatched ${burstCalls} actions at once; ${acknowledged} were acknowledged`;
   if (!isOverload(outcomes)) return done(text);
   context.noteOverload(begunAt, Math.max(...outcomes.map(({ endedAt }) => endedAt)));
-  return done(`${text}, and the members were overloaded for ${seconds(machineTime() - begunAt)}`);
+  return done(`${text}, and the members were overloaded for ${duration(machineTime() - begunAt)}`);
 };
 
 const DURATION_MS = [1500, 6000] as const;

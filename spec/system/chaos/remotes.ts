@@ -1,7 +1,8 @@
 import { systemClock } from "../../../lib/base/ports.js";
 import { pause } from "../../../lib/base/waits.js";
 import { poll } from "../../../lib/cli/cluster.js";
-import { shortMessageOf, number } from "../../../lib/cli/terminal.js";
+import { shortMessageOf } from "../../../lib/cli/terminal.js";
+import { count } from "../../../lib/events/words.js";
 import { Dice } from "../../../lib/testing/simulation/plan.js";
 import { type RefusedCall, refusalProblems } from "./overloads.js";
 import type { ChaosCluster } from "./cluster.js";
@@ -134,8 +135,8 @@ export class Remotes {
     const { queries, queryBatches } = this.summary;
     problems.push(...this.#parts.tickets.history.problems(), ...refusalProblems(this.#refused, this.#overloads));
     if (queries === 0 || queryBatches === 0) problems.push("no batch of queries was answered");
-    const ofQueries = `${number(queries)} queries and all draws are linearizable; ${number(queryBatches)} requests had several queries`;
-    const verified = `${number(this.#locks.count)} grants of ${LOCKS.length} locks never overlapped, their tokens grew, and each of ${this.#processes.length} remote stores got a lock after the last fault`;
+    const ofQueries = `${count(queries)} queries and all draws are linearizable; ${count(queryBatches)} requests had several queries`;
+    const verified = `${count(this.#locks.count)} grants of ${LOCKS.length} locks never overlapped, their tokens grew, and each of ${this.#processes.length} remote stores got a lock after the last fault`;
     return { problems, verified: problems.length === 0 ? [verified, ofQueries] : [] };
   }
 

@@ -1,5 +1,6 @@
 import type { Acknowledgements } from "../../../lib/cli/check/writes.js";
-import { number, type Style } from "../../../lib/cli/terminal.js";
+import type { Style } from "../../../lib/cli/terminal.js";
+import { count } from "../../../lib/events/words.js";
 import type { Workload } from "./comparisons.js";
 import { type HandOverSummary, MARGIN_MS } from "./hand-overs.js";
 import type { Rates } from "./pace.js";
@@ -72,11 +73,11 @@ export function reportLines(report: ChaosReport, histogram: readonly string[], s
   const row = (what: string, text: string): string => `  ${style("bold", what.padEnd(10))}  ${text}`;
   const reasons = Object.entries(load.reasons)
     .slice(0, MAX_REASONS)
-    .map(([why, count]) => `${number(count)} × ${why}`);
+    .map(([why, times]) => `${count(times)} × ${why}`);
   return [
     row(
       "load",
-      `${number(Math.round(load.callsPerSecond))} calls a second: ${number(load.answered)} answered, ${number(load.refused)} refused, ${number(load.unknown)} with an unknown outcome`,
+      `${count(Math.round(load.callsPerSecond))} calls a second: ${count(load.answered)} answered, ${count(load.refused)} refused, ${count(load.unknown)} with an unknown outcome`,
     ),
     ...(reasons.length === 0 ? [] : [row("", reasons.join(", "))]),
     row("faults", countsText(report.faults)),
@@ -88,13 +89,13 @@ export function reportLines(report: ChaosReport, histogram: readonly string[], s
       ? []
       : [row("", `no time for ${untried(report).join(", ")}; a round has each kind once`)]),
     ...operationLines(load.byOperation).map((line, i) => row(i === 0 ? "calls" : "", line)),
-    row("", `sessions repeated ${number(load.resent)} commands`),
+    row("", `sessions repeated ${count(load.resent)} commands`),
     ...(remotes.processes === 0
       ? []
       : [
           row(
             "remotes",
-            `${number(remotes.dispatches)} dispatches answered, ${number(remotes.grants)} locks granted, ${number(remotes.lost)} of them lost`,
+            `${count(remotes.dispatches)} dispatches answered, ${count(remotes.grants)} locks granted, ${count(remotes.lost)} of them lost`,
           ),
           row("", countsText(remotes.faults)),
           row("", handOversText(remotes.handOvers)),
@@ -111,11 +112,11 @@ export function reportLines(report: ChaosReport, histogram: readonly string[], s
     ),
     row(
       "events",
-      `${number(events.received)} received in ${events.runs} runs, ${events.terms} terms with a leader; gaps: ${events.gaps}`,
+      `${count(events.received)} received in ${events.runs} runs, ${events.terms} terms with a leader; gaps: ${events.gaps}`,
     ),
     row(
       "compared",
-      `${number(report.equalVerdicts.keys)} equal verdicts on the keys, ${number(report.equalVerdicts.store)} on the store, ${number(report.equalVerdicts.database)} on the database`,
+      `${count(report.equalVerdicts.keys)} equal verdicts on the keys, ${count(report.equalVerdicts.store)} on the store, ${count(report.equalVerdicts.database)} on the database`,
     ),
     ...report.verified.map((text) => row("verified", text)),
     ...problems.slice(0, MAX_PROBLEMS).map((problem) => row(style("bad", "problem"), problem)),
@@ -125,7 +126,7 @@ export function reportLines(report: ChaosReport, histogram: readonly string[], s
 }
 
 export function capacityText({ keys, store, database }: ChaosReport["capacity"]): string {
-  const whole = (rate: number): string => number(Math.round(rate));
+  const whole = (rate: number): string => count(Math.round(rate));
   return `${whole(keys)} calls a second on the keys, ${whole(store)} on the store and ${whole(database)} on the database`;
 }
 
@@ -139,7 +140,7 @@ function operationLines(byOperation: Readonly<Record<string, number>>): string[]
   const of = (operation: string, outcome: string): number => byOperation[`${operation} ${outcome}`] ?? 0;
   return operations.map(
     (each) =>
-      `${number(of(each, "answered"))} × ${each} (${number(of(each, "refused"))} refused, ${number(of(each, "unknown"))} unknown)`,
+      `${count(of(each, "answered"))} × ${each} (${count(of(each, "refused"))} refused, ${count(of(each, "unknown"))} unknown)`,
   );
 }
 
@@ -251,10 +252,10 @@ export class Failovers {
   }
 }
 
-function handOversText({ count, excused, slowestBeyondTtlMs, slow }: HandOverSummary): string {
+function handOversText({ count: all, excused, slowestBeyondTtlMs, slow }: HandOverSummary): string {
   const slowest =
     slowestBeyondTtlMs === null
       ? ""
       : `; the slowest without a fault took its TTL ${slowestBeyondTtlMs < 0 ? "−" : "+"} ${Math.abs(slowestBeyondTtlMs)} ms`;
-  return `${number(count)} hand-overs; more than ${MARGIN_MS} ms beyond the TTL: ${excused} with a fault, ${slow.length} without${slowest}`;
+  return `${count(all)} hand-overs; more than ${MARGIN_MS} ms beyond the TTL: ${excused} with a fault, ${slow.length} without${slowest}`;
 }

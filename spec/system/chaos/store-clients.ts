@@ -1,7 +1,7 @@
 import { systemClock } from "../../../lib/base/ports.js";
 import { pause } from "../../../lib/base/waits.js";
 import { poll } from "../../../lib/cli/cluster.js";
-import { number } from "../../../lib/cli/terminal.js";
+import { count } from "../../../lib/events/words.js";
 import { Dice } from "../../../lib/testing/simulation/plan.js";
 import type { ChaosCluster } from "./cluster.js";
 import { machineTime } from "./machine-time.js";
@@ -65,14 +65,14 @@ export class StoreClients {
       await poll(next, AbortSignal.timeout(withinMs), `the store's next record of the kind ${type}`);
     }
     const jobs = jobProblems(this.#records);
-    const distinct = (values: readonly number[]): string => number(new Set(values).size);
+    const distinct = (values: readonly number[]): string => count(new Set(values).size);
     const tokens = distinct(this.#records.flatMap((each) => (each.type === "jobStarted" ? [each.token] : [])));
     const slots = distinct(this.#records.flatMap((each) => (each.type === "slotFinished" ? [each.slot] : [])));
     const verified = [];
     if (tickets.length === 0)
-      verified.push(`each of ${number(this.ledger.count)} dispatches took effect once and got its own result`);
+      verified.push(`each of ${count(this.ledger.count)} dispatches took effect once and got its own result`);
     if (timers.length === 0)
-      verified.push(`each of ${number([...states.values()][0]?.count ?? 0)} timers fired once, and none early`);
+      verified.push(`each of ${count([...states.values()][0]?.count ?? 0)} timers fired once, and none early`);
     if (jobs.length === 0)
       verified.push(`${tokens} fencing tokens never went back, and none of ${slots} finished slots started again`);
     return { problems: [...tickets, ...timers, ...jobs], verified };

@@ -1,5 +1,6 @@
 import { parseArgs } from "node:util";
-import { EXIT, number, seconds } from "../../../lib/cli/terminal.js";
+import { EXIT } from "../../../lib/cli/terminal.js";
+import { count, duration } from "../../../lib/events/words.js";
 import type { RaftEvent } from "../../../lib/core/events.js";
 import { integerFlag, runTool } from "../../support/tool.js";
 import { checkModel, findsMistake, MISTAKES, MODELS } from "./model.js";
@@ -73,7 +74,7 @@ async function checkRuns({ seed: first, seeds, turns }: Flags): Promise<boolean>
     if (refused === null && failure === null) passed += 1;
     else print(`  repeat: npm run tla -- --seeds 1 --seed ${seed} --turns ${turns}`);
   }
-  print(`${passed} of ${seeds} runs passed in ${seconds(performance.now())}: ${countsText(totals)}`);
+  print(`${passed} of ${seeds} runs passed in ${duration(performance.now())}: ${countsText(totals)}`);
   return passed === seeds;
 }
 
@@ -92,7 +93,7 @@ function countsOf(events: readonly RaftEvent[]): Record<string, number> {
 
 function countsText(counts: Readonly<Record<string, number>>): string {
   return Object.entries(counts)
-    .map(([name, count]) => `${number(count)} ${name}`)
+    .map(([name, total]) => `${count(total)} ${name}`)
     .join(", ");
 }
 
@@ -109,7 +110,7 @@ function checkModels(minutes: number): boolean {
       return false;
     }
     print(
-      `${name}: no violation in ${number(states)} states, depth ${depth}, ${isComplete ? "complete" : "not complete"}`,
+      `${name}: no violation in ${count(states)} states, depth ${depth}, ${isComplete ? "complete" : "not complete"}`,
     );
   }
   return true;
