@@ -1,4 +1,5 @@
 import { createHash } from "node:crypto";
+import { readFileSync } from "node:fs";
 import { availableParallelism } from "node:os";
 
 // With this variable, Node.js 20 parses all root certificates at every start, which takes 0.1 s. The tests start
@@ -6,6 +7,15 @@ import { availableParallelism } from "node:os";
 delete process.env.NODE_EXTRA_CA_CERTS;
 // What untimed-queries.ts does inside Jest, this does for the processes that the tests start.
 process.env.NODE_OPTIONS = `${process.env.NODE_OPTIONS ?? ""} --disable-warning=RXRAFT_SLOW_QUERY --disable-warning=RXRAFT_SLOW_STATEMENT --disable-warning=RXRAFT_COSTLY_QUERIES`;
+
+const manifest = JSON.parse(readFileSync(new URL("package.json", import.meta.url), "utf8"));
+/** Leads each entry point to its source. */
+const entryPoints = Object.entries(manifest.exports)
+  .filter(([key]) => !key.endsWith(".json"))
+  .map(([key, { module }]) => [
+    `^rxraft${key.slice(1)}$`,
+    module.replace(/^\.\/dist\/(.*)\.js$/, "<rootDir>/lib/$1.ts"),
+  ]);
 
 /**
  * `npm test` runs the quick tests. jest.integration.config.js and jest.all.config.js have the other tiers.
@@ -35,14 +45,7 @@ export default {
     // Jest loads all modules again for each test file. RxJS has over 200, and this bundle has them in one.
     "^rxjs$": "<rootDir>/node_modules/rxjs/dist/bundles/rxjs.umd.js",
     "^rxjs/testing$": "<rootDir>/spec/support/rxjs-testing.ts",
-    "^rxraft$": "<rootDir>/lib/index.ts",
-    "^rxraft/(storage|transport)/(.*)$": "<rootDir>/lib/node/$1/$2.ts",
-    "^rxraft/(core|testing)$": "<rootDir>/lib/$1/index.ts",
-    "^rxraft/(client|react)$": "<rootDir>/lib/remote/$1/index.ts",
-    "^rxraft/sqlite$": "<rootDir>/lib/open/sqlite/index.ts",
-    "^rxraft/ops$": "<rootDir>/lib/ops/http/index.ts",
-    "^rxraft/recovery$": "<rootDir>/lib/ops/recovery/index.ts",
-    "^rxraft/(prometheus|opentelemetry)$": "<rootDir>/lib/ops/telemetry/$1.ts",
+    ...Object.fromEntries(entryPoints),
     // A worker thread needs JavaScript, and the file that says where it is needs `import.meta`.
     "^\\./worker-code\\.js$": "<rootDir>/spec/support/worker-code.ts",
   },

@@ -2,7 +2,6 @@
 import { writeFileSync } from "node:fs";
 import { build } from "esbuild";
 import { embeddedModules } from "./embedded-modules.mjs";
-import { sourceOf } from "./sources.mjs";
 
 await build({
   entryPoints: ["lib/**/*.ts", "spec/**/*.ts"],
@@ -13,4 +12,4 @@ await build({
 });
 // The code of the node's thread, and the dashboard.
 for (const { file, name, text } of await embeddedModules())
-  writeFileSync(`.build/lib/${sourceOf(file)}`, `export const ${name} = ${JSON.stringify(text)};\n`);
+  writeFileSync(`.build/lib/${file}`, `export const ${name} = ${JSON.stringify(text)};\n`);

@@ -5,9 +5,9 @@ import { bundlePage } from "./page.mjs";
 /** Returns the modules that the build replaces. Each exports a whole program as one string. */
 export async function embeddedModules() {
   return [
-    { file: "isolate/worker-code.js", name: "workerCode", text: await bundleWorker() },
+    { file: "node/isolate/worker-code.js", name: "workerCode", text: await bundleWorker() },
     {
-      file: "dashboard/html.js",
+      file: "ops/dashboard/html.js",
       name: "dashboardHtml",
       text: await bundlePage("rxraft", ["lib/ops/dashboard/main.ts"]),
     },

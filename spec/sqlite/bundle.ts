@@ -1,6 +1,7 @@
-import { basename, join, resolve } from "node:path";
+import { basename, join } from "node:path";
 import { pathToFileURL } from "node:url";
 import { build, type Plugin } from "esbuild";
+import { entryPointIn } from "../support/entry-points.js";
 
 /**
  * Turns a program that uses `rxraft/sqlite` into one script, and returns its path.
@@ -12,7 +13,7 @@ export async function bundle(program: string, rxraft: string, directory: string)
     name: "rxraft",
     setup: (bundler) =>
       bundler.onResolve({ filter: /^rxraft/ }, ({ path }) => ({
-        path: pathToFileURL(resolve(rxraft, path.replace("rxraft", "."), "index.js")).href,
+        path: entryPointIn(`${pathToFileURL(rxraft).href}/`, path),
         external: true,
       })),
   };

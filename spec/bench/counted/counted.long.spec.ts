@@ -1,4 +1,4 @@
-import { appendFileSync, mkdtempSync, rmSync } from "node:fs";
+import { appendFileSync, copyFileSync, mkdtempSync, rmSync } from "node:fs";
 import { join, resolve } from "node:path";
 import { describeWithSqlite } from "../../sqlite/support.js";
 import { copyBuildTo } from "../../support/built-once.js";
@@ -33,9 +33,10 @@ async function countCopy(flags: readonly string[], addedCode = ""): Promise<stri
   const directory = mkdtempSync(resolve("node_modules/.cache/counted-")); // where they find their dependencies
   const [copy, baseline] = [join(directory, "modified"), join(directory, "baseline")];
   try {
+    copyFileSync("package.json", join(directory, "package.json"));
     copyBuildTo(copy);
     copyBuildTo(baseline);
-    appendFileSync(join(copy, "cjs/sqlite/index.js"), addedCode);
+    appendFileSync(join(copy, "cjs/open/sqlite/index.js"), addedCode);
     const { code, lines, stderr } = await Child.node(main, "counted", "--build", copy, "--against", baseline, ...flags)
       .ended;
     if (code !== 0) throw new Error(`the benchmark failed:\n${stderr}`);

@@ -21,17 +21,17 @@ export function usesSqlite(operation: CountedRow["operation"]): operation is "or
   return operation === "order" || operation === "read";
 }
 
-/** @param load loads a file of the measured build. */
+/** @param load loads an entry point of the measured build. */
 export async function openMember(
   operation: CountedRow["operation"],
-  load: (path: string) => unknown,
+  load: (name: string) => unknown,
   options: NodeOptions,
 ): Promise<Member> {
   if (usesSqlite(operation)) {
-    const store = await (load("./sqlite/index.js") as typeof Sqlite).openDatabase({ node: options, ...SHOP });
+    const store = await (load("rxraft/sqlite") as typeof Sqlite).openDatabase({ node: options, ...SHOP });
     return { metrics: store.metrics, call: callsOf(store, "orders")[operation === "order" ? "write" : "read"] };
   }
-  const library = load("./index.js") as typeof Library;
+  const library = load("rxraft") as typeof Library;
   if (operation === "limiter") {
     const store = await openLimiter(library, options);
     return { metrics: store.metrics, call: callsOf(store, "limiter").write };

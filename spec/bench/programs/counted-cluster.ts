@@ -1,11 +1,13 @@
 // Three members of an unchanged build in one thread. Node's timers, sockets, threads, asynchronous files and randomness
 // are replaced before the build loads, so every run does the same work.
-import { readFileSync } from "node:fs";
+import { readdirSync, readFileSync } from "node:fs";
 import { Session } from "node:inspector/promises";
 import { createRequire } from "node:module";
 import { join } from "node:path";
-import { pathToFileURL } from "node:url";
+import { fileURLToPath, pathToFileURL } from "node:url";
 import type Driver from "better-sqlite3";
+import { defined } from "../../support/defined.js";
+import { entryPointIn } from "../../support/entry-points.js";
 import { type Breakdown, type Costs, totalOf, zeroCounts } from "../counted/costs.js";
 import { EventLoop, replaceTimers } from "../counted/event-loop.js";
 import { replaceFiles } from "../counted/files.js";
@@ -33,7 +35,8 @@ const WARM_UP_SHARE = 0.25;
 
 const { build, directory, operation, place, callers } = JSON.parse(process.argv[2] ?? "") as CountedTask;
 // Node.js gives applications the CommonJS build, which also loads without the real event loop.
-const load = createRequire(`${build}cjs/`);
+const require = createRequire(`${build}cjs/`);
+const load = (name: string): unknown => require(fileURLToPath(entryPointIn(build, name, "default")));
 
 // V8 counts only the blocks of code that it compiles after this.
 const inspector = new Session();
@@ -47,11 +50,21 @@ replaceTimers(loop, counts);
 replaceSockets(loop, counts);
 replaceFiles(loop, counts);
 replaceRandomness();
-const thread = replaceThreads(loop, counts, (load("./isolate/worker-code.js") as { workerCode: string }).workerCode);
+const thread = replaceThreads(loop, counts, loadWorkerCode());
 const takeStatements = usesSqlite(operation)
-  ? meterStatements(load("better-sqlite3") as typeof Driver)
+  ? meterStatements(require("better-sqlite3") as typeof Driver)
   : (): Breakdown => ({});
 const members = await loop.run(openCluster);
+
+/** The folder of this file differs between releases. */
+function loadWorkerCode(): string {
+  const files = readdirSync(new URL("cjs", build), { recursive: true, encoding: "utf8" });
+  const file = defined(
+    files.find((path) => path.endsWith("worker-code.js")),
+    `worker-code.js in ${build}`,
+  );
+  return (require(`./${file}`) as { workerCode: string }).workerCode;
+}
 
 /** Returns the members that have callers. */
 async function openCluster(): Promise<Member[]> {
@@ -107,7 +120,7 @@ async function catchUp(): Promise<void> {
 
 /** The build and its dependencies. The benchmark's own files are ES modules, so they are not among them. */
 function loadedScripts(): Script[] {
-  return Object.keys(load.cache)
+  return Object.keys(require.cache)
     .filter((path) => /\.c?js$/.test(path))
     .map((path) => ({ url: pathToFileURL(path).href, source: readFileSync(path, "utf8") }));
 }

@@ -8,6 +8,7 @@ import type * as Client from "../../../lib/remote/client/index.js";
 import type * as Library from "../../../lib/index.js";
 import type * as Ops from "../../../lib/ops/http/index.js";
 import type * as Sqlite from "../../../lib/open/sqlite/index.js";
+import { entryPointIn } from "../../support/entry-points.js";
 import { closedLoop, loadOf, type LoadOrder, timeOf } from "../load.js";
 import { obey } from "../orders.js";
 import type { StoreMemberTask } from "./store-member.js";
@@ -49,7 +50,7 @@ async function openStore({ build, node, kind }: MemberTask) {
       reducer: (state, [, rows]: Action) => rows.reduce((table, row) => table.with(row.id, row), state),
       queries: { page: ({ state }, from: number) => state.range({ from, limit: ROWS_PER_ANSWER }) },
     });
-  const { openDatabase } = (await import(`${build}sqlite/index.js`)) as typeof Sqlite;
+  const { openDatabase } = (await import(entryPointIn(build, "rxraft/sqlite"))) as typeof Sqlite;
   return openDatabase({
     node,
     migrations: ["CREATE TABLE rows (id INTEGER PRIMARY KEY, edition INTEGER, text TEXT)"],
@@ -65,7 +66,7 @@ async function openStore({ build, node, kind }: MemberTask) {
 }
 
 async function memberOrders(task: MemberTask) {
-  const { bearerTokens, storeHandler } = (await import(`${task.build}ops/index.js`)) as typeof Ops;
+  const { bearerTokens, storeHandler } = (await import(entryPointIn(task.build, "rxraft/ops"))) as typeof Ops;
   const store = (await openStore(task)) as Library.ReplicatedStore<unknown, Action>;
   const server = createServer(storeHandler(store, { authorize: bearerTokens({ write: task.token }) }));
   await once(server.listen(task.port, "127.0.0.1"), "listening");
@@ -97,7 +98,7 @@ async function memberOrders(task: MemberTask) {
 }
 
 async function readersOrders({ build, token }: DataTask) {
-  const { connect } = (await import(`${build}client/index.js`)) as typeof Client;
+  const { connect } = (await import(entryPointIn(build, "rxraft/client"))) as typeof Client;
   type Page = Client.RemoteStore<never, Action> & { follow(name: "page", from: number): Observable<readonly Row[]> };
   const open = async (address: string) => (await connect(`http://${address}`, { token, state: false })) as Page;
   const answers: Observable<readonly Row[]>[] = [];

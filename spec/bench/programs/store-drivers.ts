@@ -1,5 +1,6 @@
 import { createRequire } from "node:module";
 import type * as Client from "../../../lib/remote/client/index.js";
+import { entryPointIn } from "../../support/entry-points.js";
 
 export type DriverTask =
   | { readonly type: "rxraft"; readonly build: string; readonly token: string; readonly hasState: boolean }
@@ -20,7 +21,7 @@ async function openRxraft(
   { build, token, hasState }: DriverTask & { type: "rxraft" },
   address: string,
 ): Promise<Driver> {
-  const { connect } = (await import(`${build}client/index.js`)) as typeof Client;
+  const { connect } = (await import(entryPointIn(build, "rxraft/client"))) as typeof Client;
   const store = await connect<string, string>(`http://${address}`, { token, state: hasState });
   return {
     write: (_, value) => store.dispatch(value),

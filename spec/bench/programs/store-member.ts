@@ -3,6 +3,7 @@ import { once } from "node:events";
 import { createServer } from "node:http";
 import type * as Library from "../../../lib/index.js";
 import type * as Ops from "../../../lib/ops/http/index.js";
+import { entryPointIn } from "../../support/entry-points.js";
 import { closedLoop, type LoadOrder, PAYLOAD_BYTES } from "../load.js";
 import { obey } from "../orders.js";
 import type { NodeOptions } from "./applications.js";
@@ -19,7 +20,7 @@ export type StoreMemberOrders = typeof ORDERS;
 
 const { build, node, port, token } = JSON.parse(process.argv[2] ?? "") as StoreMemberTask;
 const { openReplicated } = (await import(`${build}index.js`)) as typeof Library;
-const { bearerTokens, storeHandler } = (await import(`${build}ops/index.js`)) as typeof Ops;
+const { bearerTokens, storeHandler } = (await import(entryPointIn(build, "rxraft/ops"))) as typeof Ops;
 
 const store = await openReplicated({ node, reducer: (_: string, value: string) => value, initial: "0" });
 const server = createServer(storeHandler(store, { authorize: bearerTokens({ write: token }) }));

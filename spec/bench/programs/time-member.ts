@@ -5,6 +5,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import type * as Client from "../../../lib/remote/client/index.js";
 import type * as Library from "../../../lib/index.js";
 import type * as Ops from "../../../lib/ops/http/index.js";
+import { entryPointIn } from "../../support/entry-points.js";
 import { closedLoop, type LoadOrder, PAYLOAD_BYTES } from "../load.js";
 import { obey } from "../orders.js";
 import type { StoreMemberTask } from "./store-member.js";
@@ -49,7 +50,7 @@ function reducer(state: State, action: Action, context?: Library.ReducerContext<
 
 async function memberOrders({ build, node, port, token, hasContext }: Extract<TimeTask, { port: number }>) {
   const { ofType, openReplicated, Table } = (await import(`${build}index.js`)) as typeof Library;
-  const { bearerTokens, storeHandler } = (await import(`${build}ops/index.js`)) as typeof Ops;
+  const { bearerTokens, storeHandler } = (await import(entryPointIn(build, "rxraft/ops"))) as typeof Ops;
   const initial: State = { fired: 0, rows: new Table() };
   const store = await openReplicated<State, Action>({ node, reducer, initial, context: hasContext });
   const server = createServer(storeHandler(store, { authorize: bearerTokens({ write: token }) }));
@@ -83,7 +84,7 @@ async function memberOrders({ build, node, port, token, hasContext }: Extract<Ti
 }
 
 async function pagesOrders({ build, token }: TimeTask) {
-  const { connect } = (await import(`${build}client/index.js`)) as typeof Client;
+  const { connect } = (await import(entryPointIn(build, "rxraft/client"))) as typeof Client;
   return {
     /** Opens a page for each address, at a steady pace. */
     async open({ addresses, everyMs }: { addresses: readonly string[]; everyMs: number }) {

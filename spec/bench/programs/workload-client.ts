@@ -2,6 +2,7 @@
 import { setImmediate as nextTask } from "node:timers/promises";
 import type { ChainableCommander } from "ioredis";
 import type * as Client from "../../../lib/remote/client/index.js";
+import { entryPointIn } from "../../support/entry-points.js";
 import type { LoadOrder } from "../load.js";
 import type { Arrivals } from "../open-loop.js";
 import { obey } from "../orders.js";
@@ -41,7 +42,7 @@ const LATEST_ORDERS = "SELECT id, item FROM orders WHERE customer = $1 ORDER BY 
 async function open(task: WorkloadClientTask): Promise<Calls> {
   if (task.type === "postgres") return await openPostgres(task.port, task.password);
   if (task.type === "redis") return await openRedis(task.port);
-  const { connect } = (await import(`${task.build}client/index.js`)) as typeof Client;
+  const { connect } = (await import(entryPointIn(task.build, "rxraft/client"))) as typeof Client;
   const store = await connect(`http://${HOST}:${task.port}`, { token: task.token, state: false });
   return callsOf(store, task.work);
 }

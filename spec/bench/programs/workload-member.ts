@@ -5,6 +5,7 @@ import type { Subscription } from "rxjs";
 import type * as Library from "../../../lib/index.js";
 import type * as Sqlite from "../../../lib/open/sqlite/index.js";
 import type * as Ops from "../../../lib/ops/http/index.js";
+import { entryPointIn } from "../../support/entry-points.js";
 import type { Load, LoadOrder } from "../load.js";
 import type { Arrivals } from "../open-loop.js";
 import { obey } from "../orders.js";
@@ -32,13 +33,13 @@ const { build, work, pipe, usesBatches, pureQueries, node, port, token } = JSON.
 ) as WorkloadMemberTask;
 
 async function openOrders() {
-  const { openDatabase } = (await import(`${build}sqlite/index.js`)) as typeof Sqlite;
+  const { openDatabase } = (await import(entryPointIn(build, "rxraft/sqlite"))) as typeof Sqlite;
   return await openDatabase({ node, ...SHOP, ...(pureQueries === true && { pureQueries }) });
 }
 
 const library = (await import(`${build}index.js`)) as typeof Library;
 const store = work === "orders" ? await openOrders() : await openLimiter(library, node);
-const { bearerTokens, storeHandler } = (await import(`${build}ops/index.js`)) as typeof Ops;
+const { bearerTokens, storeHandler } = (await import(entryPointIn(build, "rxraft/ops"))) as typeof Ops;
 const server = createServer(storeHandler(store as never, { authorize: bearerTokens({ write: token }) }));
 await once(server.listen(port, "127.0.0.1"), "listening");
 await store.read({ timeoutMs: 60_000 });
@@ -57,7 +58,7 @@ if (pipe !== undefined) {
 }
 const calls = callsOf(store, work);
 if (usesBatches === true) {
-  const d1 = ((await import(`${build}sqlite/index.js`)) as typeof Sqlite).d1Of(store as never);
+  const d1 = ((await import(entryPointIn(build, "rxraft/sqlite"))) as typeof Sqlite).d1Of(store as never);
   calls.write = () => {
     const [customer, item] = [anyId(), anyId()];
     return d1.batch([

@@ -1,6 +1,7 @@
-import { resolve } from "node:path";
+import { fileURLToPath } from "node:url";
 import { gzipSync } from "node:zlib";
-import type { Stage } from "../../stage.js";
+import { entryPointIn } from "../../../support/entry-points.js";
+import { type Stage, urlOf } from "../../stage.js";
 
 /** `.ci/smoke.mjs` checks what this bundle consists of. */
 export async function bundle({ report, setting }: Stage): Promise<void> {
@@ -11,7 +12,7 @@ export async function bundle({ report, setting }: Stage): Promise<void> {
 /** Minified and gzipped. @param leftOut patterns of imports that don't count. */
 export async function kilobytesOfConnect(directory: string, leftOut: readonly string[] = []): Promise<number> {
   const { build } = await import("esbuild");
-  const client = resolve(directory, "client/index.js");
+  const client = fileURLToPath(entryPointIn(urlOf(directory), "rxraft/client"));
   const { outputFiles } = await build({
     stdin: { contents: `export { connect } from ${JSON.stringify(client)};`, resolveDir: "." },
     bundle: true,
