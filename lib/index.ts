@@ -60,7 +60,6 @@ export { cronCoordinator, type CronCoordinator } from "./store/jobs/cron-coordin
 // # Events
 export {
   type RaftEvent,
-  EVENT_SCHEMA_VERSION,
   type EventEnvelope,
   type EventOf,
   type EventType,
@@ -78,7 +77,7 @@ export {
   waitFor,
   type WaitOptions,
 } from "./events/operators.js";
-export { describeEvent, EVENT_TYPES, isEventType, type Severity, severityOf } from "./events/text.js";
+export { describeEvent, type Severity, severityOf } from "./events/text.js";
 export {
   bufferEvents,
   type BufferEventsOptions,
@@ -147,8 +146,8 @@ export type { NodeOptions } from "./node/engine/options.js";
 export type { CoreOptions } from "./core/options.js";
 export type { Applied, CallOptions, MembershipOptions, ReadOptions, CommittedOptions } from "./base/call.js";
 export type { CallSignal } from "./base/ports.js";
-export { type Configuration, configurationOf, type NodeInfo, type Versions } from "./core/configuration.js";
-export { type EntryKind, type LogId, type LogIndex, type NodeId, ORIGIN, type Term } from "./core/entry.js";
+export { type Configuration, type NodeInfo, type Versions } from "./core/configuration.js";
+export { type EntryKind, type LogId, type LogIndex, type NodeId, type Term } from "./core/entry.js";
 
 // # State machines and sessions
 export type { StateMachine, Committed } from "./base/ports.js";
@@ -156,7 +155,7 @@ export { onDisk } from "./node/engine/databases/on-disk.js";
 export type { DiskMachine } from "./base/disk-machine.js";
 export { type Reduced, replicatedMachine, type ReplicatedMachine } from "./store/reducer/replicated-machine.js";
 export {
-  ClientSession,
+  type ClientSession,
   openSession,
   type OpenSessionOptions,
   type SessionNode,
@@ -164,14 +163,13 @@ export {
 export { sessionCodec } from "./store/sessions/session-codec.js";
 export type { SessionCommand, SessionId, SessionRefusal, SessionResult } from "./store/sessions/session-command.js";
 export { type SessionMachine, type SessionMachineOptions, withSessions } from "./store/sessions/session-machine.js";
-export { DEFAULT_SESSION_LIMITS, type SessionLimits } from "./store/sessions/session-limits.js";
+export { type SessionLimits } from "./store/sessions/session-limits.js";
 export type { ScheduleCommand, ScheduleProgress } from "./store/coordination/schedule-table.js";
 
 // # Codecs, clocks, storages and transports
 export { msgpackCodec } from "./base/codec/index.js";
 export {
   type ExportedSnapshot,
-  bytesCodec,
   type Clock,
   type Codec,
   type ConnectionChange,

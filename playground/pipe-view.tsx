@@ -1,6 +1,7 @@
 import type { JSX } from "preact";
 import { useMemo } from "preact/hooks";
-import { EVENT_TYPES, type EventType } from "../lib/index.js";
+import { EVENT_TYPES } from "../lib/events/text.js";
+import type { EventType } from "../lib/index.js";
 import type { Line } from "./pipe.js";
 import type { Player } from "./player.js";
 

@@ -2,39 +2,20 @@
 export {
   type ClusterIdentity,
   type Configuration,
-  configurationOf,
-  decodeConfiguration,
-  encodeConfiguration,
-  isJoint,
-  isVoter,
   type Membership,
-  membersOf,
-  NO_CONFIGURATION,
   type NodeInfo,
-  priorityOf,
-  quorumReached,
   type Versions,
-  voteResult,
-  type VoteResult,
 } from "./configuration.js";
 export {
-  EMPTY_PAYLOAD,
-  entriesBytes,
   type Entry,
-  ENTRY_OVERHEAD_BYTES,
-  entryBytes,
   type EntryKind,
   type Incarnation,
-  isAtLeastAsUpToDate,
-  isValidId,
   type LogId,
   type LogIndex,
   type NodeId,
-  ORIGIN,
   type Term,
 } from "./entry.js";
 export {
-  EVENT_SCHEMA_VERSION,
   type EventBodies,
   type EventEnvelope,
   type EventOf,
@@ -48,7 +29,6 @@ export {
   type UnfitReason,
   type VoteRejection,
 } from "./events.js";
-export { InvariantError } from "./invariant.js";
 export type { MembershipChange, NewNode } from "./membership.js";
 export type {
   Append,

@@ -52,7 +52,7 @@ export interface Introduction {
   readonly founders: number;
   /**
    * To tell the receiver that it is no longer a member, the sender puts its own last committed entry here. This need
-   * not be the entry that removed the receiver. Otherwise the field is `ORIGIN` (index 0).
+   * not be the entry that removed the receiver. Otherwise the field has index 0.
    */
   readonly removedAt: LogId;
 }
@@ -139,7 +139,7 @@ export interface AppendRejected {
   readonly rejected: LogIndex;
   /**
    * The follower's last entry that could still match the leader's log. With this hint, the leader can skip whole terms
-   * in its search for a match (§5.3). `ORIGIN` if the refused message has an old term.
+   * in its search for a match (§5.3). Index 0 if the refused message has an old term.
    */
   readonly hint: LogId;
 }

@@ -339,7 +339,7 @@ export interface Restored {
   readonly incarnation?: Incarnation;
   readonly hardState: HardState;
   readonly snapshot: SnapshotMeta | null;
-  /** The last entry that was compacted away, or `ORIGIN`. The log begins after this entry. */
+  /** The last entry that was compacted away, or index 0. The log begins after this entry. */
   readonly compacted: LogId;
   readonly lastLog: LogId;
   /** The first index of each term in the log, in order. */

@@ -1,4 +1,5 @@
-import { describeEvent, EVENT_TYPES, isEventType, type RaftEvent, severityOf } from "../../lib/index.js";
+import { EVENT_TYPES, isEventType } from "../../lib/events/text.js";
+import { describeEvent, type RaftEvent, severityOf } from "../../lib/index.js";
 import { body } from "../support/events.js";
 
 const on = (fields: object): RaftEvent =>

@@ -1,8 +1,8 @@
 import { expectTypeOf } from "expect-type";
 import { delay, interval, map, NEVER, startWith, Subject } from "rxjs";
+import { EVENT_TYPES } from "../../lib/events/text.js";
 import {
   ConfigError,
-  EVENT_TYPES,
   initialMetrics,
   leaderChanges,
   ofType,

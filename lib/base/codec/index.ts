@@ -1,5 +1,5 @@
 import { CommandTooLargeError } from "../errors.js";
-import { bytesCodec, type Codec, encodeToBytes } from "../ports.js";
+import { type Codec, encodeToBytes } from "../ports.js";
 import { bufferOf, Decoder } from "./decoder.js";
 import { Encoder, OF_STATE } from "./encoder.js";
 import { type Grammar, isSet, type kindOf, kindOfCopied, MAX_DEPTH, STRICT } from "./plain-data.js";
@@ -134,7 +134,7 @@ export function encodeCommand<T>(codec: Codec<T>, command: T, maxBytes: number, 
 function encodeAndCopy<T>(codec: Codec<T>, command: T, headBytes: number): Uint8Array {
   const body = encodeToBytes(codec, command);
   // A `Buffer` stays one, but its own `slice` would not copy.
-  if (headBytes === 0) return codec === bytesCodec ? body : Uint8Array.prototype.slice.call(body);
+  if (headBytes === 0) return Uint8Array.prototype.slice.call(body);
   const bytes = new Uint8Array(headBytes + body.length);
   bytes.set(body, headBytes);
   return bytes;

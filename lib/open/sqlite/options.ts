@@ -70,7 +70,7 @@ export interface DatabaseOptions<T = DatabaseTransactions, Q = NoQueries, Orm = 
    * Where rxraft can't be certain of a statement's rows, it falls back to the whole table; see docs/reference/sql.md.
    */
   readonly pureQueries?: boolean | undefined;
-  /** The limits of the client sessions that this member opens. Default `DEFAULT_SESSION_LIMITS`. */
+  /** The limits of the client sessions that this member opens. Each has a default. */
   readonly sessions?: Partial<SessionLimits>;
   /** Receives the node before it starts. Subscribe in this callback to get every event. */
   readonly onCreated?: OnCreated;

@@ -2,7 +2,8 @@
 import { ofNode } from "../../core/entry.js";
 import { hasEnded } from "../../events/problems/fold.js";
 import type { Comparison } from "../../core/events.js";
-import { type Configuration, configurationOf, type NodeId, type RaftMetrics } from "../../index.js";
+import { NO_CONFIGURATION } from "../../core/configuration.js";
+import type { Configuration, NodeId, RaftMetrics } from "../../index.js";
 import { countThrough, type Fact, isLink, type Link, type Moment } from "./facts.js";
 import type { History } from "./history.js";
 import { MAX_NODES } from "./shapes.js";
@@ -47,7 +48,7 @@ export interface Frame extends ClusterView, Moment {
   readonly fact: Fact;
 }
 
-export const NO_CLUSTER: ClusterView = { nodes: new Map(), leader: null, term: 0, configuration: configurationOf({}) };
+export const NO_CLUSTER: ClusterView = { nodes: new Map(), leader: null, term: 0, configuration: NO_CONFIGURATION };
 
 /**
  * When a node dies, its peers may notice before the page does. So for this long before the page lost its connection to

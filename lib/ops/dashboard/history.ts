@@ -1,7 +1,8 @@
 import { messageOf } from "../../base/errors.js";
 import { isTime } from "../../base/fields.js";
+import { isEventType } from "../../events/text.js";
 import { count, duration } from "../../events/words.js";
-import { initialMetrics, isEventType, type NodeId, type RaftEvent, type RaftMetrics } from "../../index.js";
+import { initialMetrics, type NodeId, type RaftEvent, type RaftMetrics } from "../../index.js";
 import { MAX_MESSAGE_CHARACTERS } from "../../remote/watch/sse-parser.js";
 import {
   checkedFold,

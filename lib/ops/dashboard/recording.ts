@@ -5,8 +5,9 @@
 import { isTime } from "../../base/fields.js";
 import { decoderOf, TEXT_ENCODINGS } from "../../base/text.js";
 import { isRecord } from "../../core/is-record.js";
+import { EVENT_SCHEMA_VERSION } from "../../core/events.js";
 import { count, duration } from "../../events/words.js";
-import { EVENT_SCHEMA_VERSION, type NodeId } from "../../index.js";
+import type { NodeId } from "../../index.js";
 import { MAX_MESSAGE_CHARACTERS } from "../../remote/watch/sse-parser.js";
 import { countThrough, endOf, type Fact, isEvent, isLink, type Item, type Moment, stateItem } from "./facts.js";
 import { History } from "./history.js";

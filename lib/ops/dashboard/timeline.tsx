@@ -1,7 +1,8 @@
 import type { VNode } from "preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
+import { EVENT_TYPES } from "../../events/text.js";
 import { count } from "../../events/words.js";
-import { EVENT_TYPES, type NodeId, type Severity } from "../../index.js";
+import type { NodeId, Severity } from "../../index.js";
 import { Sentence, ToneSign } from "./badges.js";
 import { compare, countThrough, endOf, type Fact, type Moment, sentenceOf } from "./facts.js";
 import type { History } from "./history.js";

@@ -1,5 +1,5 @@
 import { lastValueFrom } from "rxjs";
-import { InvariantError } from "../../../lib/core/index.js";
+import { InvariantError } from "../../../lib/core/invariant.js";
 import { ActionRefusedError, FatalError, StoppedError } from "../../../lib/index.js";
 import { OpenTransaction } from "../../../lib/sqlite/applying/open-transaction.js";
 import { Trial } from "../../../lib/sqlite/writing/trial/trial.js";
