@@ -3,7 +3,7 @@ import { SchemaChangeError } from "../text/export-script.js";
 import type { Directive } from "../base/plain-sql.js";
 import { PASTED } from "../text/pasting.js";
 import { unquoted } from "../text/schema.js";
-import { beginningOf, createsIfMissing, tokensOf, wordsOf } from "../text/syntax.js";
+import { beginningOf, createsIfMissing, type Token, tokensOf, wordsOf } from "../text/syntax.js";
 
 export interface Parsed {
   /** What SQLite gets. */
@@ -92,12 +92,12 @@ function scan(text: string): Findings {
   for (const word of wordsOf(text)) {
     if (PASTED.test(word)) found.pasted ??= word;
     const isDollarNumber = /^\$[1-9]\d*$/.test(word);
-    found.hasQuestionMark ||= word === "?";
+    found.hasQuestionMark ||= word.startsWith("?");
     found.hasDollarNumber ||= isDollarNumber;
     found.hasNamedParameter ||= !isDollarNumber && /^[:@$]/.test(word);
     found.hasHiddenWrite ||= isHiddenWrite(beforeLast, last, word);
-    const name = isDollarNumber ? word.slice(1) : word;
-    const number = isDollarNumber || (last === "?" && /^\d+$/.test(word)) ? Number(name) : Infinity;
+    const name = word.slice(1);
+    const number = isDollarNumber || /^\?\d/.test(word) ? Number(name) : Infinity;
     // Of ?1 and ?01, the first gives the name.
     if (number <= MAX_PARAMETER && !found.numbered.has(number)) found.numbered.set(number, name);
     [beforeLast, last] = [last, word];
@@ -148,8 +148,8 @@ function isHiddenWrite(before: string, word: string, after: string): boolean {
   return name === "PRAGMA_OPTIMIZE" || (name === "OPTIMIZE" && after === "(" && before !== "INTO");
 }
 
-function tokensOfPragma(pragma: string): { readonly word: string; readonly at: number }[] {
-  const tokens: { readonly word: string; readonly at: number }[] = [];
+function tokensOfPragma(pragma: string): Token[] {
+  const tokens: Token[] = [];
   for (const token of tokensOf(pragma))
     if (token.word !== ";" && tokens.push(token) > MAX_PRAGMA_TOKENS)
       throw new Error("the pragma is too long; give it at most one name");

@@ -33,7 +33,7 @@ export class PlainInserts {
     // instead of setting it off against an old one that the row resolves.
     const { runsTriggers, writesVirtual, maySatisfyForeignKey } = this.explainer.useOf(source, values);
     if (runsTriggers || writesVirtual || maySatisfyForeignKey) return statement;
-    const clause = tokens[words.lastIndexOf(")") + 1]; // the word RETURNING may also name a parameter
+    const clause = tokens[words.lastIndexOf(")") + 1];
     return database.prepare(source.slice(0, clause?.at)).safeIntegers();
   }
 }

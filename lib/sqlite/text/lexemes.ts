@@ -1,12 +1,8 @@
-/** The tokens of a statement, with their values. `tokensOf` is coarser, and must stay so, because logged entries depend on it. */
+/** The tokens of a statement, with their values. A string or name with doubled quotes is one lexeme. */
 import { fieldsOf } from "../../base/fields.js";
+import { type Token, tokensOf } from "./syntax.js";
 
-export interface Lexeme {
-  readonly kind: (typeof KINDS)[number];
-  /** In capitals. */
-  readonly word: string;
-  readonly at: number;
-  readonly end: number;
+export interface Lexeme extends Token {
   /** Of a string, or of a parameter. */
   value?: unknown;
 }
@@ -16,35 +12,24 @@ export interface Edit extends Pick<Lexeme, "at" | "end"> {
   readonly text: string;
 }
 
-const KINDS = ["string", "constant", "quoted", "parameter", "word", "sign"] as const;
-
-const LEXEME = new RegExp(
-  [
-    /[ \t\n\f\r\ufeff]+|--[^\n]*|\/\*.*?(?:\*\/|$)/,
-    /(?<string>(?:'[^']*')+)/,
-    /(?<constant>x'[^']*'|(?:0x[\da-f_]+|(?:\d[\d_]*(?:\.[\d_]*)?|\.\d+)(?:e[+-]?\d+)?)(?!\w))/,
-    /(?<quoted>(?:"[^"]*")+|(?:`[^`]*`)+|\[[^\]]*\])/,
-    /(?<parameter>\?\d*|[:@$][\w$\u0080-\uffff]+)/,
-    /(?<word>[a-z_\u0080-\uffff][\w$\u0080-\uffff]*)/,
-    /(?<sign>\w+|->>?|[<>=!]=|<>|<<|>>|\|\||.)/,
-  ]
-    .map(({ source }) => source)
-    .join("|"),
-  "gisy",
-);
-
 /** A lexeme takes about 100 bytes, so a longer statement could fill the heap. */
 const MAX_LEXEMES = 200_000;
 
 /** Returns none for a statement that has too many. @param values as the driver takes them. */
 export function lexemesOf(text: string, values: readonly unknown[] = []): Lexeme[] {
-  const lexemes: Lexeme[] = [];
-  for (const { 0: source, index: at, groups = {} } of text.matchAll(LEXEME)) {
-    const kind = KINDS.find((each) => groups[each] !== undefined);
-    if (kind === undefined) continue;
-    const value = kind === "string" ? source.slice(1, -1).replaceAll("''", "'") : undefined;
-    if (lexemes.push({ kind, word: source.toUpperCase(), at, end: at + source.length, value }) > MAX_LEXEMES) return [];
+  const tokens: Token[] = [];
+  for (const token of tokensOf(text)) {
+    const last = tokens.at(-1);
+    const isQuoted = token.kind === "string" || token.kind === "quoted";
+    const doublesQuote = isQuoted && last?.kind === token.kind && text[token.at - 1] === text[token.at];
+    if (doublesQuote) tokens[tokens.length - 1] = { ...last, end: token.end };
+    else if (tokens.push(token) > MAX_LEXEMES) return [];
   }
+  const lexemes = tokens.map(({ kind, at, end }): Lexeme => {
+    const source = text.slice(at, end);
+    const value = kind === "string" ? source.slice(1, -1).replaceAll("''", "'") : undefined;
+    return { kind, word: source.toUpperCase(), at, end, value };
+  });
   if (values.length > 0) bind(text, lexemes, values);
   return lexemes;
 }

@@ -7,7 +7,7 @@ import { wordsOf } from "./syntax.js";
 /** Their last digits depend on the C library. IEEE 754 fixes those of the other math functions, such as `sqrt` and `mod`. */
 const INEXACT = /\b(pow|power|exp|ln|log|log2|log10|a?(sin|cos|tan)h?|atan2|bm25)\b/i;
 const BEFORE_OPERAND =
-  /^([-+*/%&|~<>=(,]|SELECT|DISTINCT|ALL|WHERE|HAVING|ON|BY|LIMIT|OFFSET|RETURNING|AND|OR|NOT|IS|BETWEEN|LIKE|GLOB|MATCH|ESCAPE|CASE|WHEN|THEN|ELSE|ROWS|RANGE|GROUPS)$/;
+  /^([-+*/%&|~<>=(,]+|!=|SELECT|DISTINCT|ALL|WHERE|HAVING|ON|BY|LIMIT|OFFSET|RETURNING|AND|OR|NOT|IS|BETWEEN|LIKE|GLOB|MATCH|ESCAPE|CASE|WHEN|THEN|ELSE|ROWS|RANGE|GROUPS)$/;
 const CLAUSE = /^(WITH|FROM|INDEX|SELECT|SET|GROUP|ORDER|LIMIT|RETURNING)$/;
 /** A clause, and the word in it that comes before a table, as in `CREATE INDEX i ON log (at)`. */
 const BEFORE_TABLE = /^(WITH ,|FROM ,|INDEX ON)$/;

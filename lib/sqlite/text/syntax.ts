@@ -1,8 +1,26 @@
 /** The little that rxraft must know of SQL's syntax: how a statement begins, and where it ends. */
 
-/** Space, a comment, a quoted text or name, a word, or any other character, as SQLite's tokenizer sees them. */
-const TOKENS =
-  /(?<space>[ \t\n\f\r\ufeff]+|--[^\n]*|\/\*.*?(?:\*\/|$))|'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]|[\w$\u0080-\uffff]+|./gsy;
+export interface Token {
+  readonly kind: keyof typeof PATTERNS;
+  /** In capitals. */
+  readonly word: string;
+  readonly at: number;
+  readonly end: number;
+}
+
+/** As in SQLite's tokenizer, but a doubled quote ends one token and begins the next. Logged entries depend on that. */
+const PATTERNS = {
+  space: /[ \t\n\f\r\ufeff]+|--[^\n]*|\/\*.*?(?:\*\/|$)/,
+  string: /'[^']*'/,
+  constant: /x'[^']*'|(?:0x[\da-f_]+|(?:\d[\d_]*(?:\.[\d_]*)?|\.\d+)(?:e[+-]?\d+)?)(?![\w$\u0080-\uffff])/,
+  quoted: /"[^"]*"|`[^`]*`|\[[^\]]*\]/,
+  parameter: /\?\d*|[:@$][\w$\u0080-\uffff]+/,
+  word: /[a-z_\u0080-\uffff][\w$\u0080-\uffff]*/,
+  sign: /[\w$\u0080-\uffff]+|->>?|[<>=!]=|<>|<<|>>|\|\||./,
+};
+const KINDS = Object.keys(PATTERNS) as Token["kind"][];
+/** Has one group for each kind. */
+const TOKENS = new RegExp(KINDS.map((kind) => `(${PATTERNS[kind].source})`).join("|"), "gisy");
 
 const OF_TRANSACTIONS = ["SELECT", "VALUES", "WITH", "INSERT", "REPLACE", "UPDATE", "DELETE"];
 
@@ -21,8 +39,10 @@ const TRIGGER = /^CREATE (TEMP |TEMPORARY )?TRIGGER$/;
 export function checkBeginning(text: string, place: keyof typeof BEGINNINGS): void {
   const [word = "nothing"] = wordsOf(text);
   if (BEGINNINGS[place].includes(word)) return;
+  // Replaying a logged refusal must give the stored message, which has only the first sign of `<<` or `:name`.
+  const [shown = ""] = /^([\w$\u0080-\uffff]+|["'`[].*|.)/s.exec(word) ?? [];
   throw new SyntaxError(
-    `a statement of a ${place} can't begin with ${word.slice(0, 40)}; rxraft manages the transactions and settings of SQLite, so use only ${BEGINNINGS[place].join(", ")}`,
+    `a statement of a ${place} can't begin with ${shown.slice(0, 40)}; rxraft manages the transactions and settings of SQLite, so use only ${BEGINNINGS[place].join(", ")}`,
   );
 }
 
@@ -76,9 +96,8 @@ export function quoted(name: string): string {
 
 /** Is the same for texts that differ only in comments, white space, line endings and empty statements. */
 export function normalized(text: string): string {
-  const tokens = [...text.replaceAll("\r\n", "\n").matchAll(TOKENS)].flatMap(({ 0: token, groups }) =>
-    groups?.["space"] === undefined ? [token] : [],
-  );
+  const plain = text.replaceAll("\r\n", "\n");
+  const tokens = Array.from(tokensOf(plain), ({ at, end }) => plain.slice(at, end));
   const kept = tokens.filter((token, at) => token !== ";" || (at > 0 && (tokens[at + 1] ?? ";") !== ";"));
   return kept.join(" ");
 }
@@ -97,7 +116,7 @@ export function* wordsOf(text: string): Generator<string> {
   for (const { word } of tokensOf(text)) yield word;
 }
 
-export function* tokensOf(text: string): Generator<{ readonly word: string; readonly at: number }> {
+export function* tokensOf(text: string): Generator<Token> {
   const pattern = new RegExp(TOKENS);
   let lastBracket: number | undefined;
   for (let at = 0; at < text.length;) {
@@ -106,7 +125,8 @@ export function* tokensOf(text: string): Generator<{ readonly word: string; read
     pattern.lastIndex = at;
     const match = isUnclosed ? null : pattern.exec(text);
     const token = match?.[0] ?? "[";
-    if (match?.groups?.["space"] === undefined) yield { word: token.toUpperCase(), at };
+    const kind = match === null ? "sign" : (KINDS[match.indexOf(token, 1) - 1] as Token["kind"]);
+    if (kind !== "space") yield { kind, word: token.toUpperCase(), at, end: at + token.length };
     at += token.length;
   }
 }
