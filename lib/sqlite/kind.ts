@@ -64,7 +64,7 @@ function memberOf<A>(host: Host, machine: SqliteMachine, program: MemberProgram)
 
     current: machine.current,
     feed: machine.transitions,
-    standing: () => ({ index: machine.current.value.index }),
+    position: () => ({ index: machine.current.value.index }),
     isMutable: false,
 
     actionCodec: actionCodec as Codec<A>,

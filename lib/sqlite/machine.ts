@@ -248,8 +248,8 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
       batch.findLast((each) => isTransition(each.command, version))?.index ?? this.transitions.latest;
     if (wills !== null && this.transitions.isObserved)
       for (const [at, entry] of batch.entries()) {
-        const standing = { version, usesOwnClock, isWill: wills.has(entry.index) };
-        const transition = transitionOf(entry, outcomes[at] as Reduced, standing);
+        const known = { version, usesOwnClock, isWill: wills.has(entry.index) };
+        const transition = transitionOf(entry, outcomes[at] as Reduced, known);
         if (transition !== null) this.transitions.note(transition);
       }
     if (!changesOnlyRows) this.showAll(index);

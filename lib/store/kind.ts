@@ -23,7 +23,7 @@ import type { LogRules } from "./sessions/log-rules.js";
 import type { SessionCommand } from "./sessions/session-command.js";
 import type { SessionMachineOptions } from "./sessions/session-machine.js";
 import type { SessionTable } from "./sessions/session-table.js";
-import type { Standing } from "./startup-gap.js";
+import type { MachinePosition } from "./startup-gap.js";
 import type { TransitionFeed } from "./transition-feed.js";
 
 /** What a node gives to the parts of its store. */
@@ -72,7 +72,7 @@ export interface StoreMember<S, A> {
   /** Emits after each batch, and after each restore. */
   readonly current: BehaviorSubject<Shown<S>>;
   readonly feed: Pick<TransitionFeed<S, unknown>, "values" | "beginWith">;
-  readonly standing: () => Standing<S>;
+  readonly position: () => MachinePosition<S>;
   /** True if the reducer may change a state in place, as it may with a `stateCodec`. */
   readonly isMutable: boolean;
 

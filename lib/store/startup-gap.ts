@@ -5,7 +5,7 @@ import type { Gap } from "./transition-feed.js";
 import { idOf, type Transition } from "./transitions.js";
 
 /** Where a machine stands: the index of its last change, and its state if transitions have one. */
-export interface Standing<S> {
+export interface MachinePosition<S> {
   readonly index: LogIndex;
   readonly state?: S;
 }
@@ -16,12 +16,12 @@ export interface Standing<S> {
  */
 export class StartupGap<S> implements Gap<S> {
   mayExpire = false;
-  private replayed: Standing<S> | null = null;
+  private replayed: MachinePosition<S> | null = null;
 
   /** Make it before the node starts. */
   constructor(
     private readonly node: Pick<NodeInternals, "clock" | "restart" | "stream">,
-    private readonly standing: () => Standing<S>,
+    private readonly position: () => MachinePosition<S>,
   ) {
     const { stream } = node;
     // Not after `await start()`: a node with a thread of its own may have sent further entries by then.
@@ -30,7 +30,7 @@ export class StartupGap<S> implements Gap<S> {
         filter(() => stream.fold.current.runningState === "running"),
         take(1),
       )
-      .subscribe(() => (this.replayed = standing()));
+      .subscribe(() => (this.replayed = position()));
   }
 
   /** The program gets the store some microtasks later, and a batch may come in between. */
@@ -40,7 +40,7 @@ export class StartupGap<S> implements Gap<S> {
   }
 
   transition(latest: LogIndex): Transition<S, never> | null {
-    const { index, state: after } = this.standing();
+    const { index, state: after } = this.position();
     const { index: replayedIndex = 0, state: before } = this.replayed ?? {};
     const { appliedBefore } = this.node.restart();
     // After a crash, a database may have rows whose transitions were never emitted, and that need no replay.

@@ -9,7 +9,14 @@ import { type Versions } from "../../core/configuration.js";
 import type { LogIndex, NodeId } from "../../core/entry.js";
 import type { Comparison, Difference, EventBodies } from "../../core/events.js";
 import type { OwnDigest } from "../engine/comparison/note.js";
-import type { Delivery, Inspector, ReplayFinding, Report, Resumption, Standing } from "../engine/comparison/port.js";
+import type {
+  Delivery,
+  StateInspector,
+  ReplayFinding,
+  ComparisonEvent,
+  Resumption,
+  VerdictSummary,
+} from "../engine/comparison/port.js";
 import { describeKeptState, describeOutvoted, describeSuspension } from "../../events/comparison-text.js";
 import { diagnoseMetrics } from "../../events/diagnosis.js";
 import type { Compared } from "../../events/internals.js";
@@ -40,7 +47,7 @@ const MAX_WAITING_CALLS = 100;
  * This class takes the verdicts: it reports them, and tells the engine where the node stands. It also asks for a check
  * when this member has missed one. `ReplayCheck` judges the replay of the start.
  */
-export class Comparer implements Inspector {
+export class Comparer implements StateInspector {
   private readonly context: Context;
   private readonly sampler: StateSampler;
   private comparisonLeader: ComparisonLeader | null = null;
@@ -67,10 +74,10 @@ export class Comparer implements Inspector {
   /** How many snapshots this member had installed when it asked for the leader's state; null unless it waits for that. */
   private installsBefore: number | null = null;
   private wasIncomparable = false;
-  private standing: Standing | null = null;
+  private standing: VerdictSummary | null = null;
   private renewals: Migrator["renewals"];
   private readonly reportedPaths = new Set<string>();
-  private readonly earlyReports: Report[] = [];
+  private readonly earlyReports: ComparisonEvent[] = [];
   /** The callers of `compareNow`, by ticket. */
   private readonly callers = new Map<number, PendingCall<Compared>>();
   private lastTicket = 0;
@@ -164,7 +171,7 @@ export class Comparer implements Inspector {
   }
 
   /** Publishes the event through the engine, in order with the verdicts. An event of the replay follows `NodeStarted`. */
-  report(event: Report): void {
+  report(event: ComparisonEvent): void {
     this.warnings.expect(event);
     if (this.isRunning) this.context.order({ type: "report", event });
     else this.earlyReports.push(event);

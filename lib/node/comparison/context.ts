@@ -40,7 +40,7 @@ export interface Migrator {
   readonly hasWork: boolean;
   /** The commands that pass a trial; undefined while no trial can come. */
   readonly renewals?: readonly CommandPattern[] | undefined;
-  /** See `Standing.needsSnapshot`. */
+  /** See `VerdictSummary.needsSnapshot`. */
   readonly needsSnapshot: boolean;
   /** The entry that has replaced the whole state in this run; 0 for none. The replay before it no longer matters. */
   readonly replacedAt: LogIndex;

@@ -1,7 +1,7 @@
 import { isMember } from "../../core/configuration.js";
 import { type LogIndex, type NodeId, ofNode } from "../../core/entry.js";
 import type { Finding } from "../../events/problems/rule.js";
-import type { Inspector } from "./comparison/port.js";
+import type { StateInspector } from "./comparison/port.js";
 import type { NodeContext } from "./context.js";
 import { LOOK_MS, MAX_LOOKS, MemberHistory } from "./lagging-member.js";
 import { ProblemList } from "./problem-list.js";
@@ -26,7 +26,7 @@ export class MemberWatch {
   constructor(
     private readonly node: Pick<NodeContext, "core" | "clock" | "loop">,
     private readonly sender: Pick<SnapshotSender, "shareSentTo">,
-    private readonly inspector: Pick<Inspector, "noteDeclining"> | null,
+    private readonly inspector: Pick<StateInspector, "noteDeclining"> | null,
     private readonly electionTimeoutMaxMs: number,
   ) {
     this.problems = new ProblemList(node, "memberBehind");

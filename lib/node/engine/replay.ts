@@ -12,7 +12,7 @@ import { dueJump } from "../../core/index-jump.js";
 import type { Recall } from "../../events/internals.js";
 import { Applier } from "./applier.js";
 import { NO_NOTE, type Note, parseNote } from "./comparison/note.js";
-import type { Inspector, ReplayFinding } from "./comparison/port.js";
+import type { StateInspector, ReplayFinding } from "./comparison/port.js";
 import type { NodeContext } from "./context.js";
 import { checkpointOf, neededResultsAfter } from "./databases/checkpoints.js";
 import { type Base, judgeStart, needsDatabase, requireOwner, type Start } from "./databases/start.js";
@@ -56,7 +56,7 @@ export class Replay {
 
   constructor(
     private readonly node: Pick<NodeContext, "clock" | "commandCodec" | "stateMachine" | "storage" | "watch"> & {
-      readonly inspector?: Inspector | null;
+      readonly inspector?: StateInspector | null;
     },
     private readonly maxApplyBytes: number,
   ) {}
@@ -94,7 +94,7 @@ export class Replay {
    * Decides what follows from a changed replay, as far as no other member has a say. Returns what the storage then holds.
    * @throws {DivergedError} if the replay must not be served, and no other member needs this one's vote.
    */
-  async conclude(stored: RecoveredState, inspector: Inspector): Promise<RecoveredState> {
+  async conclude(stored: RecoveredState, inspector: StateInspector): Promise<RecoveredState> {
     const state = await this.keepFinalState(stored, inspector);
     if (this.finding !== "contradictory") return state;
     const entry = state.configurations.findLast(({ index }) => index > (state.snapshot?.configurationIndex ?? 0));
@@ -108,7 +108,7 @@ export class Replay {
    * If the replay of a sole member has changed, goes on from the state of its last stop, and saves that as a snapshot.
    * After a crash or an error, the next start begins again. Returns what the storage then holds.
    */
-  private async keepFinalState(state: RecoveredState, inspector: Inspector): Promise<RecoveredState> {
+  private async keepFinalState(state: RecoveredState, inspector: StateInspector): Promise<RecoveredState> {
     const { storage } = this.node;
     const slot = finalStateOf(storage);
     if (slot === undefined || this.note.digest === null || this.database !== null || this.outdated !== null)
@@ -227,7 +227,7 @@ export class Replay {
     slot: FinalStateSlot,
     index: LogIndex,
     state: RecoveredState,
-    inspector: Inspector,
+    inspector: StateInspector,
   ): Promise<boolean> {
     const stored = this.finding === "contradictory" && this.note.digest?.index === index ? this.note.digest : null;
     const isLatest = this.finding === "changed" && index === this.applied && index === state.lastLog.index;

@@ -50,7 +50,7 @@ export async function skipTransition(skip: PipeSkip, { node, limits }: OpsServic
     timeoutMs: Math.max(1, Math.ceil((deadline - clock.now()) / 2)),
     signal,
   });
-  const look = async (): Promise<Standing> => {
+  const look = async (): Promise<PipePosition> => {
     await catchUp(node, "nothing was skipped", attempt());
     return standingOf(skip, pipes);
   };
@@ -90,13 +90,13 @@ function confirmationAt(cursor: Cursor, { journal, coordination }: PipeService):
   return firstValueFrom(confirmations, { defaultValue: false });
 }
 
-interface Standing {
+interface PipePosition {
   readonly cursor: Cursor;
   readonly afterNext: Progress;
 }
 
 /** @throws {HttpProblem} unless the pipe has still to deliver the value, and that is a transition. */
-function standingOf(skip: PipeSkip, { journal, identity }: PipeService): Standing {
+function standingOf(skip: PipeSkip, { journal, identity }: PipeService): PipePosition {
   const cursor = journal.cursorOf(skip.name);
   if (cursor === undefined) throw noPipe(skip.name, "rxraft status lists the pipes that have started");
   const target = positionOf(skip);

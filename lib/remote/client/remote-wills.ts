@@ -71,7 +71,7 @@ export class RemoteWills {
     if (this.mayExist || this.areAbandoned || stopped.aborted) return;
     this.#renewals = new Interruption();
     const stopListening = listen(stopped, () => this.#end());
-    void locker.keeper.keep(this.#renewable(this.#renewals), momentOf(clock)).finally(stopListening);
+    void locker.renewer.keep(this.#renewable(this.#renewals), momentOf(clock)).finally(stopListening);
   }
 
   abandon(): void {

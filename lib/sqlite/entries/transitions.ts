@@ -7,7 +7,7 @@ import { isCall, isMigration, valueCodec } from "./calls.js";
 import type { SqliteState } from "../base/program.js";
 
 /** What the machine knew when it applied an entry. */
-interface Standing {
+interface KnownAtEntry {
   /** The number of migrations before the entry. */
   readonly version: number;
   /** True under the rules of the example, which gave a call the clock of its proposer. */
@@ -35,9 +35,9 @@ function isNextMigration(entry: unknown, version: number): entry is { readonly t
 export function transitionOf(
   entry: StoreEntry<unknown>,
   outcome: Reduced,
-  standing: Standing,
+  known: KnownAtEntry,
 ): Transition<SqliteState> | null {
-  const transition = draftOf(entry, standing);
+  const transition = draftOf(entry, known);
   if (transition === null) return null;
   transition.id = idOf(entry.index, 1);
   if (outcome.ok) {
@@ -52,7 +52,7 @@ export function transitionOf(
 
 function draftOf(
   { index, command, entryContext }: StoreEntry<unknown>,
-  { version, usesOwnClock, isWill }: Standing,
+  { version, usesOwnClock, isWill }: KnownAtEntry,
 ): Draft<SqliteState, unknown> | null {
   if (isKind("effect", command)) {
     const { action, timer, now } = command;

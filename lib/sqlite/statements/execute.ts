@@ -4,7 +4,7 @@ import type { Database } from "../base/driver.js";
 import type { Sql } from "../base/program.js";
 import { checkTemplate } from "../base/sql-tag.js";
 import { checkBeginning, createsIfMissing, wordsOf } from "../text/syntax.js";
-import { hasCutText, matchingOldRows, wellFormed } from "./lone-surrogates.js";
+import { hasLoneSurrogate, matchingOldRows, wellFormed } from "./lone-surrogates.js";
 import type { HasKey } from "./old-keys.js";
 
 /**
@@ -70,7 +70,7 @@ export function readerOf(db: Database): Execute {
   });
   const read: Execute = (text, values, shape) => executeRead(statements.get(text), values, shape);
   return (text, values, shape) => {
-    if (!hasCutText(text) && !values.some(hasCutText)) return read(text, values, shape);
+    if (!hasLoneSurrogate(text) && !values.some(hasLoneSurrogate)) return read(text, values, shape);
     statements.get(text); // refuses what must not even be prepared
     return rewriting(read, db.prepare(wellFormed(text)))(text, values, shape); // a cached one may have old columns
   };

@@ -16,9 +16,9 @@ const AFTER_ASSIGNMENTS = ["FROM", "WHERE", "RETURNING", "ORDER", "ON"];
 /** In hexadecimal, a longer text could fill the heap. */
 const MAX_MATCHED_LENGTH = 1_000_000;
 
-export function hasCutText(value: unknown): boolean {
+export function hasLoneSurrogate(value: unknown): boolean {
   if (typeof value === "string") return !(value as Text).isWellFormed();
-  return isNamedValues(value) && Object.values(value).some(hasCutText);
+  return isNamedValues(value) && Object.values(value).some(hasLoneSurrogate);
 }
 
 export function wellFormed<T>(value: T): T {
@@ -33,7 +33,7 @@ export function wellFormed<T>(value: T): T {
  * Elsewhere, a text that is an old key keeps its old bytes, so that an upsert or a foreign key meets its row.
  */
 export function matchingOldRows(db: Database, text: string, values: readonly unknown[], hasOldKey?: HasKey): string {
-  if (!hasCutText(text) && !values.some(hasCutText)) return text;
+  if (!hasLoneSurrogate(text) && !values.some(hasLoneSurrogate)) return text;
   const lexemes = lexemesOf(text, values);
   const edits: Edit[] = [];
   const wordAt = (at: number): string => lexemes[at]?.word ?? "";
@@ -47,7 +47,7 @@ export function matchingOldRows(db: Database, text: string, values: readonly unk
     else if (word === "SET") lists.splice(-1, 1, "assignments");
     else if (word === "SELECT" || (AFTER_ASSIGNMENTS.includes(word) && previous !== "DISTINCT"))
       lists.splice(-1, 1, "other");
-    if (typeof value !== "string" || value.length > MAX_MATCHED_LENGTH || !hasCutText(value)) continue;
+    if (typeof value !== "string" || value.length > MAX_MATCHED_LENGTH || !hasLoneSurrogate(value)) continue;
 
     const hex = oldBytesOf(value);
     const both = `CAST(x'${hex}' AS TEXT), ${text.slice(lexeme.at, end)}`;

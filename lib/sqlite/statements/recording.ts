@@ -3,7 +3,7 @@ import { CommandTooLargeError } from "../../base/errors.js";
 import { codeOf } from "../base/driver.js";
 import { type Counters, ImpureCallError } from "./impure-functions.js";
 import { wordsOf } from "../text/syntax.js";
-import { hasCutText } from "./lone-surrogates.js";
+import { hasLoneSurrogate } from "./lone-surrogates.js";
 import type { Circumstances, Write } from "../entries/effects.js";
 import { type Execute, type Executed, executeRead, narrowed, rewriting, type Shape } from "./execute.js";
 import { NO_ROWID, type Prepared, type StatementRunner } from "./runner.js";
@@ -93,7 +93,7 @@ export class Recording {
     const { runner } = this;
     const prepared = runner.prepare(text);
     const timed = runner.withClockForNow(prepared, text, values);
-    if (timed === text && !hasCutText(text) && !values.some(hasCutText))
+    if (timed === text && !hasLoneSurrogate(text) && !values.some(hasLoneSurrogate))
       return this.runPrepared(prepared, text, values, shape);
     const run: Execute = (other, ...rest) => this.runPrepared(runner.prepare(other), other, ...rest);
     const hasOldKey = (hex: string): boolean =>

@@ -22,14 +22,14 @@ export interface Renewable<T> {
 /** Renews all locks and wills of a store. */
 export class Renewer {
   constructor(
-    private readonly surroundings: ClockAndRandom,
-    private readonly beat: RenewalSchedule,
+    private readonly environment: ClockAndRandom,
+    private readonly renewalSchedule: RenewalSchedule,
   ) {}
 
   /** Resolves when the signal has aborted. @param since when the first period has begun. */
   async keep<T>(kept: Renewable<T>, since: Moment): Promise<void> {
     const { periodMs, signal } = kept;
-    const { clock } = this.surroundings;
+    const { clock } = this.environment;
     const limits: Limits = { operation: "keepAlive", deadline: Infinity, timeoutMs: Infinity, signal };
     const retryPolicy = {
       attemptMs: attemptMsOf(kept.ttlMs),
@@ -38,10 +38,10 @@ export class Renewer {
     };
     let ageMs = msSince(since, clock);
     while (!signal.aborted) {
-      await this.beat.next(periodMs - ageMs, periodMs, clock, signal);
+      await this.renewalSchedule.next(periodMs - ageMs, periodMs, clock, signal);
       await kept.whenReady();
       // `onFailure` has had the error.
-      const confirmation = await hedged(kept.request, limits, this.surroundings, retryPolicy).catch(() => null);
+      const confirmation = await hedged(kept.request, limits, this.environment, retryPolicy).catch(() => null);
       if (confirmation !== null) kept.onAnswer(confirmation);
       ageMs = confirmation === null ? 0 : msSince(confirmation.sent, clock);
     }

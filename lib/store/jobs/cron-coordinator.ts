@@ -38,7 +38,7 @@ export function cronCoordinator(store: LockingStore): CronCoordinator {
         throw new ConfigError([{ option: "key", value: key, allowed }]);
       }
       locker.stopped.throwIfAborted();
-      const { clock, random } = locker.surroundings;
+      const { clock, random } = locker.environment;
       const asker = 1 + Math.floor(random() * 2 ** 20) * 2 ** 32 + Math.floor(random() * 2 ** 32);
       const step = { type: "takeSlot", name, slot, term: asker } as const;
       const taken = await locker.record({ step }, { signal: locker.stopped, timeoutMs: locker.requestTimeoutMs });

@@ -33,7 +33,7 @@ export interface PipeContext extends HoldingContext {
 
 interface DeliveryParts extends PipeSettings, Decoding {
   readonly pipes: PipeService;
-  readonly locker: Pick<Locker, "requestTimeoutMs" | "surroundings">;
+  readonly locker: Pick<Locker, "requestTimeoutMs" | "environment">;
   readonly started: Promise<unknown>;
   readonly maxBatch: number;
   readonly includeRefusals: boolean;
@@ -195,7 +195,7 @@ export class Delivery {
     const open = (bound: number): Promise<Cursor | undefined> => {
       const limits = pipes.coordination.limitsOf("propose", { timeoutMs: locker.requestTimeoutMs, signal });
       const step = { name, maxBytes: bound, lock: lock.proof() };
-      return retryUntil((attempt) => pipes.open(step, attempt), limits, locker.surroundings, { attemptMs: ENTRY_MS });
+      return retryUntil((attempt) => pipes.open(step, attempt), limits, locker.environment, { attemptMs: ENTRY_MS });
     };
     try {
       return await open(maxBytes);

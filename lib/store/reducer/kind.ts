@@ -38,7 +38,7 @@ function memberOf<S, A>(host: Host, machine: ReducerMachine<S, A>, actionCodec: 
 
     current: machine.current,
     feed: held.recorder.feed,
-    standing: () => (evolution.formOf().isFrozen ? held.stored() : { index: held.stored().index }),
+    position: () => (evolution.formOf().isFrozen ? held.stored() : { index: held.stored().index }),
     isMutable: stateCodec !== undefined,
 
     actionCodec,

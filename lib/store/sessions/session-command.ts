@@ -194,7 +194,7 @@ export function isSessionCommand(value: unknown): value is LoggedCommand<unknown
 }
 
 /** The terms of a valid command. */
-export function termsOf(command: Stamped): CommandMeta | undefined {
+export function metaOf(command: Stamped): CommandMeta | undefined {
   return isCoordinated(command) ? command.terms : undefined;
 }
 

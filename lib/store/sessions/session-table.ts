@@ -11,7 +11,7 @@ import { keyLimitOf } from "./keys/key-limits.js";
 import { KeyTable, type KeysHead, type KeysView } from "./keys/key-table.js";
 import type { PackedKeys } from "./keys/packed-keys.js";
 import { ResultBudget } from "./result-budget.js";
-import { isBounded, type LoggedResult, type NumberedCommand, type SessionId, termsOf } from "./session-command.js";
+import { isBounded, type LoggedResult, type NumberedCommand, type SessionId, metaOf } from "./session-command.js";
 import type { SessionLimits } from "./session-limits.js";
 import { SkippedEntries } from "./skipped-entries.js";
 import { MAX_REMOTE_SESSIONS, type MetaRefusal } from "./command-meta.js";
@@ -250,7 +250,7 @@ export class SessionTable {
 
   /** True only if the table would answer the command itself, so that the inner machine never gets it. Changes nothing. */
   hasAnswerFor(command: NumberedCommand<unknown>): boolean {
-    const { secret, user = "", key, lock } = termsOf(command) ?? {};
+    const { secret, user = "", key, lock } = metaOf(command) ?? {};
     const session = this.find(command.session, secret);
     if (session === undefined) return true;
     if (command.sequence <= session.ackedThrough || session.results.has(command.sequence)) return true;
@@ -262,7 +262,7 @@ export class SessionTable {
   /** Decides whether the command of the entry at `index` is new. Also keeps the session alive, like `keepAlive`. */
   admit(command: NumberedCommand<unknown>, index: LogIndex, term: Term): CommandAdmission {
     const { sequence } = command;
-    const session = this.touch(command.session, command.ackedThrough, index, termsOf(command)?.secret);
+    const session = this.touch(command.session, command.ackedThrough, index, metaOf(command)?.secret);
     if (session === null) return { kind: "noSession" };
     if (sequence <= session.ackedThrough) return { kind: "acknowledged" };
     const known = session.results.get(sequence);

@@ -35,7 +35,11 @@ describe("readiness", () => {
       // No field shows this problem, so the member reports it.
       const reported = fields.unfitReason === "damaged" ? [problemOf("databaseDamaged", fields.nodeId)] : [];
       const value = { ...fields, problems: [...problemsOf({ ...fields, problems: [] }), ...reported] };
-      const node = { metrics: { value }, read: async () => null } as unknown as OpsNode;
+      const node = {
+        metrics: { value },
+        internals: { coordination: null },
+        read: async () => null,
+      } as unknown as OpsNode;
       const isReady = value.leaderId !== null && !value.isRemoved && !value.unfitReason && !value.foreignPeers;
       const obstacle = await new Readiness(node, 1_000).obstacle();
       expect([fields, obstacle]).toEqual([fields, isReady ? null : expect.any(String)]);

@@ -7,7 +7,7 @@ import type { NodeContext } from "../context.js";
 import { restoreMachine } from "../restore.js";
 import type { SnapshotKeeper } from "../snapshots/keeper.js";
 import type { OwnDigest, SharedDigest } from "./note.js";
-import type { Inspector } from "./port.js";
+import type { StateInspector } from "./port.js";
 
 /** With the removal of an unfinished file, a stop takes at most a second more. */
 const LIMIT_MS = 800;
@@ -21,7 +21,7 @@ const SHARE_OF_FREE_SPACE = 1 / 4;
 export async function saveFinalState(
   { clock, core, stateMachine, storage }: Pick<NodeContext, "clock" | "core" | "stateMachine" | "storage">,
   keeper: Pick<SnapshotKeeper, "applied" | "whenStill">,
-  inspector: Inspector,
+  inspector: StateInspector,
   remember: (digest: SharedDigest) => void,
 ): Promise<void> {
   const slot = finalStateOf(storage);
@@ -86,7 +86,7 @@ export async function finalMetaIn(slot: FinalStateSlot): Promise<SnapshotMeta | 
 export async function restoreFinalState(
   { clock, stateMachine }: Pick<NodeContext, "clock" | "stateMachine">,
   slot: FinalStateSlot,
-  inspector: Inspector,
+  inspector: StateInspector,
 ): Promise<OwnDigest | null> {
   const final = await slot.read();
   if (final === null) return null;

@@ -10,7 +10,7 @@ import type { NodeContext } from "../context.js";
 import type { SnapshotKeeper } from "../snapshots/keeper.js";
 import type { TurnLoop } from "../turn-loop.js";
 import { type Note, noteText, type SharedDigest } from "./note.js";
-import type { ComparisonOrder, Inspector, ReplayFinding, Standing } from "./port.js";
+import type { ComparisonOrder, StateInspector, ReplayFinding, VerdictSummary } from "./port.js";
 import { NO_STANDING, type SnapshotSources } from "./sources.js";
 import { describeOutvoted, describeSuspension } from "../../../events/comparison-text.js";
 
@@ -24,7 +24,7 @@ const SNAPSHOT_DELAY_MS = 10_000;
 
 interface LinkParts {
   /** Null if the state machine can't be compared. A node's thread has a proxy even then. */
-  readonly inspector: Inspector | null;
+  readonly inspector: StateInspector | null;
   /** If false, no standing ever comes. */
   readonly isComparable: boolean;
   readonly loop: Pick<TurnLoop, "enqueue" | "finish" | "report">;
@@ -208,7 +208,7 @@ export class ComparisonLink {
     }
   }
 
-  private follow(standing: Standing): void {
+  private follow(standing: VerdictSummary): void {
     const differedThrough = Math.max(standing.differedThrough, this.note.differedThrough);
     this.parts.sources.follow({ ...standing, differedThrough });
     this.remember({ ...this.note, isOutvoted: standing.isOutvoted, differedThrough }, standing.isSuspended);

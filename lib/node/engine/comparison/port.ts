@@ -8,7 +8,7 @@ import type { CommandPattern } from "../calls/migration-hold.js";
 import type { Note, OwnDigest, SharedDigest } from "./note.js";
 
 /** The comparison, as the engine sees it. */
-export interface Inspector {
+export interface StateInspector {
   deliver(delivery: Delivery): void;
   /** Called when the members change that answer this leader, but decline to lead. */
   noteDeclining(members: readonly NodeId[]): void;
@@ -58,7 +58,7 @@ type ReportedKind =
   | "TransactionDiverged";
 
 /** An event without the term, which the engine adds. */
-export type Report = { [K in ReportedKind]: { readonly type: K } & EventBodies[K] }[ReportedKind];
+export type ComparisonEvent = { [K in ReportedKind]: { readonly type: K } & EventBodies[K] }[ReportedKind];
 
 export type ComparisonOrder =
   | { readonly type: "send"; readonly to: readonly NodeId[]; readonly payload: Uint8Array }
@@ -74,7 +74,7 @@ export type ComparisonOrder =
   | { readonly type: "remember"; readonly digest: SharedDigest | null }
   /** The stored digest only warns from now on. */
   | { readonly type: "unbind" }
-  | { readonly type: "standing"; readonly standing: Standing }
+  | { readonly type: "standing"; readonly standing: VerdictSummary }
   /** A check has confirmed the state of this new member, or has found that it needs the leader's. */
   | { readonly type: "newState"; readonly isConfirmed: boolean }
   /** Makes this leader send its state to a new member that has asked for it. */
@@ -82,10 +82,10 @@ export type ComparisonOrder =
   | { readonly type: "handOver"; readonly to: NodeId }
   /** The state machine has met damage in its database, or has got a new one. */
   | { readonly type: "damage"; readonly isDamaged: boolean }
-  | { readonly type: "report"; readonly event: Report };
+  | { readonly type: "report"; readonly event: ComparisonEvent };
 
 /** What the engine must know of the latest verdict. */
-export interface Standing {
+export interface VerdictSummary {
   readonly isOutvoted: boolean;
   /** The members that have outvoted this one. */
   readonly majority: readonly NodeId[];

@@ -5,7 +5,7 @@ import type { NodeContext } from "../context.js";
 import type { ResolvedOptions } from "../options.js";
 import type { SnapshotKeeper } from "../snapshots/keeper.js";
 import type { SnapshotSender } from "../snapshots/sender.js";
-import type { Standing } from "./port.js";
+import type { VerdictSummary } from "./port.js";
 
 /** An outvoted leader tries to hand over for this many election timeouts. */
 const HAND_OVER_TIMEOUTS = 10;
@@ -13,7 +13,7 @@ const APPLIED_POLL_MS = 5;
 /** If no member has another state, there may be no right code, as with a reducer that reads the date. */
 const UNDISPUTED_REPLAY_BYTES = 256 << 20;
 
-export const NO_STANDING: Standing = Object.freeze({
+export const NO_STANDING: VerdictSummary = Object.freeze({
   isOutvoted: false,
   majority: [],
   isReplayChanged: false,
@@ -36,7 +36,7 @@ export const NO_STANDING: Standing = Object.freeze({
  *   peer for its majority. Only with `strict: false` does the leader then send its state after all.
  */
 export class SnapshotSources {
-  private standing: Standing = NO_STANDING;
+  private standing: VerdictSummary = NO_STANDING;
   private givesEmptyPeersSnapshots = false;
   /** For each peer whose snapshot is being prepared: a token of the latest request. */
   private readonly requests = new Map<NodeId, object>();
@@ -49,7 +49,7 @@ export class SnapshotSources {
     private readonly admin: Pick<AdminCalls, "transferLeadership">,
   ) {}
 
-  follow(standing: Standing): void {
+  follow(standing: VerdictSummary): void {
     const { core } = this.node;
     this.standing = standing;
     const { mayTake } = this;

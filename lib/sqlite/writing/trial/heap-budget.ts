@@ -1,5 +1,5 @@
 import { maxHeapBytes } from "../../base/heap-limit.js";
-import { hasCutText } from "../../statements/lone-surrogates.js";
+import { hasLoneSurrogate } from "../../statements/lone-surrogates.js";
 
 /** What an idle member takes. A batch below this size is never refused, and so needn't ask for the heap's limit. */
 const OWN_BYTES = 16 << 20;
@@ -17,7 +17,7 @@ export class HeapBudget {
     for (const value of values) {
       if (typeof value !== "string") continue;
       const bytes = bytesOf(value);
-      const copies = hasCutText(value) ? 3 : 2; // `wellFormed` makes a further one
+      const copies = hasLoneSurrogate(value) ? 3 : 2; // `wellFormed` makes a further one
       this.add(copies * bytes + Math.max(0, bytes - this.longest), "values", "write fewer at a time");
       this.longest = Math.max(this.longest, bytes);
     }
