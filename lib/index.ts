@@ -72,6 +72,7 @@ export {
   type KnownRole,
   leaderChanges,
   membershipChanges,
+  type JobNode,
   type ObservedNode,
   roleChanges,
   waitFor,

@@ -141,7 +141,7 @@ export function nodeOf<N>(source: NodeOrStore<N>, ...members: (keyof N & string)
   if (hasMembers(node)) return node as N;
   const allowed = isRemote
     ? "a node, or the store of a member; a remote store has no node"
-    : "a node or a store; await the call that opens it, and use rxraft/testing in place of a hand-made double";
+    : "a node or a store; await the call that opens it, and in a test use a test cluster instead of a double";
   throw new ConfigError([{ option: "node", value: source, allowed }]);
 }
 

@@ -6,12 +6,13 @@ export type WarningCode = `RXRAFT_${string}`;
 export type WarningText = string | readonly string[];
 
 /**
- * Tells the developer of something that must not go unseen, even if nobody listens to the events.
+ * Tells the developer of something that must not go unseen, even if nobody listens to the events. The parts of a node
+ * get `Warnings.warn` (events/warnings.ts), which publishes the warning as an event, and then prints it.
  * @param forEvents takes the place of a text that quotes the application's data, which events must not carry.
  */
 export type Warn = (code: WarningCode, text: WarningText, forEvents?: string) => void;
 
-/** Only for a warning that belongs to no running node. The parts of a node call `internals.warn`; see `Warnings`. */
+/** Only for a warning that belongs to no running node. */
 export function printWarning(code: WarningCode, text: WarningText): void {
   const { process } = globalThis as { readonly process?: Partial<NodeJS.Process> };
   const message = [text].flat().map(printable).join("\n");

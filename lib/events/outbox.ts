@@ -1,9 +1,10 @@
 import type { Clock } from "../base/ports.js";
 import type { ApplicationEventBodies } from "../core/application-events.js";
+import type { EventBodies, EventType } from "../core/events.js";
 
 /** An event of the application, before the stream has given it its term. */
-export type Report<K extends keyof ApplicationEventBodies = keyof ApplicationEventBodies> = {
-  [T in K]: { readonly type: T } & ApplicationEventBodies[T];
+export type Report<K extends EventType = keyof ApplicationEventBodies> = {
+  [T in K]: { readonly type: T } & EventBodies[T];
 }[K];
 
 /** Keeps an event below the 4 MB that a watch takes, however long its names are. */
@@ -23,18 +24,18 @@ interface Gathered {
  * they may be called in the middle of anything.
  */
 export class Outbox {
-  readonly #due: Report[] = [];
+  readonly #due: Report<EventType>[] = [];
   readonly #gathered = new Map<string, Gathered>();
   #cancelTimer: (() => void) | null = null;
 
   constructor(
     private readonly clock: Pick<Clock, "schedule">,
-    private readonly publish: (events: readonly Report[]) => void,
+    private readonly publish: (events: readonly Report<EventType>[]) => void,
     private readonly stream: { readonly isPublishing: boolean; readonly isOpen: boolean },
   ) {}
 
   /** Publishes the event in a microtask, after all that was gathered before it. */
-  report(event: Report): void {
+  report(event: Report<EventType>): void {
     this.#release();
     this.#due.push(event);
   }

@@ -2,7 +2,7 @@ import { BehaviorSubject, concat, defer, map, Observable, of, scan, skipWhile } 
 import { withoutContext } from "../base/async-context.js";
 import type { Clock } from "../base/ports.js";
 import { Broadcast } from "../base/subjects.js";
-import type { RaftEvent, RaftEventBody } from "../core/events.js";
+import type { EventType, RaftEvent, RaftEventBody } from "../core/events.js";
 import { ListenerFailures } from "./failures.js";
 import { CurrentValue, guarded } from "./guard.js";
 import type { MetricsFold } from "./metrics-fold.js";
@@ -123,7 +123,7 @@ export class EventStream<F extends Fold = MetricsFold> {
   }
 
   /** Publishes events of the application at once, as a turn of their own. Call it between turns, or use the `outbox`. */
-  tell(reports: readonly Report[]): void {
+  tell(reports: readonly Report<EventType>[]): void {
     if (!this.isOpen) return;
     const { term } = this.fold.current;
     withoutContext(() => this.publish(this.ownTurn(reports.map((report) => ({ term, ...report })))));

@@ -35,7 +35,7 @@ export function databaseKind<A>(
         (command) => isKind("effect", command),
       ),
       actionGaps: new ActionGaps(machine.current, ({ command }) => actionIn(command) !== null),
-      isReducer: false,
+      type: "database",
       hasContext: true,
       shortened: shortenedForKey,
       noteBasis: (basis, isStale, entry) => machine.member?.noteBasis(basis, isStale, entry),

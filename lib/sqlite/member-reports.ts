@@ -65,10 +65,10 @@ export class MemberReports {
   }
 
   private reportMigration({ version, index, refusal }: LoggedMigration & { readonly index: LogIndex }): void {
-    const { comparer } = this.parts.host;
+    const { comparer, warnings } = this.parts.host;
     if (!comparer.isRunning) return; // a replay
     if (refusal === null) return comparer.report({ type: "StateMigrated", version, index });
-    comparer.report({ type: "MigrationFailed", version, reason: "threw", message: refusalOf(version, refusal) });
+    warnings.report({ type: "MigrationFailed", version, reason: "threw", message: refusalOf(version, refusal) });
   }
 
   private reportDamage(problem: string | null): void {

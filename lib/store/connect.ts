@@ -11,6 +11,7 @@ import type { Timers } from "./coordination/timer-table.js";
 import type { Host, StoreKind, StoreMember } from "./kind.js";
 import type { Queries } from "./queries/interface.js";
 import type { Reduced } from "./reducer/replicated-machine.js";
+import type { LogRules } from "./sessions/log-rules.js";
 import { pipeGate } from "./sessions/pipe-gate.js";
 import { pipeWrite } from "./sessions/pipe-write.js";
 import type { SessionCommand, SessionResult } from "./sessions/session-command.js";
@@ -26,6 +27,7 @@ export type StoreMachine<S, A> = MachineWithSessions<A, Reduced, void, S>;
 export interface Connected<S, A, M extends StoreMember<S, A> = StoreMember<S, A>> {
   readonly node: StoreNode<S, A>;
   readonly machine: StoreMachine<S, A>;
+  readonly inLog: LogRules<Reduced>;
   readonly member: M;
 }
 
@@ -72,9 +74,10 @@ export function connectStore<S, A, M extends StoreMember<S, A>>(
 
   node.gate = pipeGate(pipes, hasContext ? stampGate(stamps, member.gate) : member.gate);
   node.write = member.write ?? pipeWrite(pipes);
-  return { node, machine, member };
+  return { node, machine, inLog: kind.inLog, member };
 }
 
+/** A copy of the internals is enough, because only `tracer` and `coordination` ever change. */
 function hostOf<S, A>(node: StoreNode<S, A>, machine: StoreMachine<S, A>): Host {
   const { comparer, internals, metrics } = node;
   invariant(comparer !== null, () => "the machine of a store has no `comparable`");

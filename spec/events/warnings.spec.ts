@@ -28,21 +28,19 @@ test("each warning is printed once, wherever in the life of its node it is raise
     const random = new Random(seed);
     const { node, warnings, printed, events } = watched();
     const raised: string[] = [];
-    const ofEngine: ReturnType<typeof body>[] = [];
     const act = async (isRunning: boolean) => {
       while (random.next() < 0.7) {
         const message = `warning ${Math.floor(random.next() * 4)}`; // texts repeat
         raised.push(message);
         if (random.next() < 0.5) warnings.warn("RXRAFT_SLOW_QUERY", message);
-        else {
-          ofEngine.push(body("InitialIgnored", { message }));
-          warnings.expect(body("InitialIgnored", { message }));
-        }
+        else warnings.report({ type: "InitialIgnored", message });
         if (random.next() < 0.3) await Promise.resolve();
-        if (isRunning && random.next() < 0.3) node.turn(...ofEngine.splice(0));
+        if (isRunning && random.next() < 0.3) node.turn(body("EventLoopStalled"));
       }
     };
     await act(false);
+    const early = raised.length;
+    expect(printed).toEqual(raised); // the start may hang
     const starts = random.next() < 0.6;
     if (starts) node.turn(body("NodeStarted"));
     await act(starts);
@@ -52,10 +50,11 @@ test("each warning is printed once, wherever in the life of its node it is raise
     await Promise.resolve();
     expect([seed, printed.sort()]).toEqual([seed, raised.sort()]);
     if (starts) expect(events[0]?.type).toBe("NodeStarted");
+    if (starts) expect(events.filter((event) => "message" in event).length).toBeGreaterThanOrEqual(early);
   }
 });
 
-test("a node whose start fails prints the warnings that waited for it", async () => {
+test("a node whose start fails has printed its warnings once", async () => {
   using warnings = catchWarnings(/RXRAFT_REPORTER_ENDED/);
   const reporter = new Subject<RaftEvent>();
   reporter.complete();

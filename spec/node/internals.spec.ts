@@ -49,6 +49,12 @@ describe("a hand-made double", () => {
     }),
   );
 
+  it("is refused by pipeTransitions also if it is a copy of a store", async () => {
+    await using cluster = await openTestStores({ ids: ["a"], reducer: (sum: number) => sum, initial: 0 });
+    const copy = Object.assign({}, await cluster.leader());
+    expect(() => pipeTransitions(copy, "x", job)).toThrow(ConfigError);
+  });
+
   it("is enough for waitFor, which only observes", () =>
     withDouble(async (node) =>
       expect((await waitFor(node as ObservedNode, ({ role }) => role === "leader")).nodeId).toBe("a"),

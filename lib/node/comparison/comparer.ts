@@ -74,7 +74,7 @@ export class Comparer implements StateInspector {
   /** How many snapshots this member had installed when it asked for the leader's state; null unless it waits for that. */
   private installsBefore: number | null = null;
   private wasIncomparable = false;
-  private standing: VerdictSummary | null = null;
+  private summary: VerdictSummary | null = null;
   private renewals: Migrator["renewals"];
   private readonly reportedPaths = new Set<string>();
   private readonly earlyReports: ComparisonEvent[] = [];
@@ -116,7 +116,7 @@ export class Comparer implements StateInspector {
   }
 
   get isRunning(): boolean {
-    return this.standing !== null;
+    return this.summary !== null;
   }
 
   get isSuspended(): boolean {
@@ -170,9 +170,11 @@ export class Comparer implements StateInspector {
     if (this.isRunning) this.context.order({ type: "damage", isDamaged });
   }
 
-  /** Publishes the event through the engine, in order with the verdicts. An event of the replay follows `NodeStarted`. */
+  /**
+   * Lets the engine publish the event, in order with the verdicts (`ComparisonLink.carryOut`). An event of the replay
+   * follows `NodeStarted`.
+   */
   report(event: ComparisonEvent): void {
-    this.warnings.expect(event);
     if (this.isRunning) this.context.order({ type: "report", event });
     else this.earlyReports.push(event);
   }
@@ -182,7 +184,7 @@ export class Comparer implements StateInspector {
     const { doubt } = this;
     if (doubt === null) return;
     const message = describeDoubtedBackup(this.context.resolved.core.id, doubt);
-    this.report({ type: "BackupInDoubt", index, message });
+    this.warnings.report({ type: "BackupInDoubt", index, message });
   }
 
   /**
@@ -256,7 +258,7 @@ export class Comparer implements StateInspector {
   private noteTurn(): void {
     const { runningState, leadership, leaderId, counters } = this.context.fold.current;
     if (runningState !== "running") return;
-    if (this.standing === null) this.begin();
+    if (this.summary === null) this.begin();
     if (this.context.migrator?.renewals !== this.renewals) this.tellRenewals();
     const term = leadership?.established === true ? leadership.term : undefined;
     if (term !== this.comparisonLeader?.term) {
@@ -272,7 +274,7 @@ export class Comparer implements StateInspector {
     if (this.replay.isCovered && !this.replay.isSuspended) this.acceptReplay();
     if (counters.snapshotsReceived > (this.installsBefore ?? Infinity)) this.checkAnew();
     if ((this.context.migrator?.timelessAt ?? 0) > this.replay.equalAt && !this.hasLackedTime) this.reportLackOfTime();
-    if (this.needsSnapshot !== this.standing?.needsSnapshot) this.tellStanding();
+    if (this.needsSnapshot !== this.summary?.needsSnapshot) this.tellSummary();
     if (leaderId !== this.leaderId) this.followLeader(leaderId);
     if (this.cancelAsk === null && this.comparisonLeader === null && leaderId !== null && this.wantsCheck)
       this.askLater();
@@ -329,7 +331,7 @@ export class Comparer implements StateInspector {
 
   private acceptReplay(): void {
     this.replay.accept();
-    this.tellStanding();
+    this.tellSummary();
     this.checkAnew();
   }
 
@@ -455,18 +457,18 @@ export class Comparer implements StateInspector {
       ...(resolved.compare?.strict === true && { isStrict: true }),
       ...(this.replay.isSuspended && { isSuspended: true }),
     };
-    this.tellStanding();
+    this.tellSummary();
     if (resolved.compare !== null) this.report({ type: "ComparisonChanged", comparison });
     return comparison;
   }
 
-  private tellStanding(): void {
+  private tellSummary(): void {
     const { fold, order } = this.context;
     const { difference, outvoted, changedReplays } = this.known.comparison;
     const { isOutvoted, needsSnapshot, differedThrough } = this;
     const { voters } = fold.current.membership.effective;
     const majority = isOutvoted ? voters.filter((id) => !outvoted.includes(id) && !changedReplays.includes(id)) : [];
-    const standing = {
+    const summary = {
       isOutvoted,
       majority,
       isReplayChanged: this.replay.changedAt !== null,
@@ -476,9 +478,9 @@ export class Comparer implements StateInspector {
       differedThrough,
       needsSnapshot,
     };
-    const isNews = digestOf(standing).text !== digestOf(this.standing).text;
-    this.standing = standing;
-    if (isNews) order({ type: "standing", standing });
+    const isNews = digestOf(summary).text !== digestOf(this.summary).text;
+    this.summary = summary;
+    if (isNews) order({ type: "summary", summary });
   }
 
   private tellRenewals(): void {
@@ -490,19 +492,26 @@ export class Comparer implements StateInspector {
     if (this.context.resolved.compare === null) return;
     const { sqliteConflict } = this.context.fold.current;
     const difference = typeof sqliteConflict === "string" ? { ...found, sqliteConflict } : found;
-    this.report({ type: "StatesDiffer", ...difference, ...(this.replay.isSuspended && { isSuspended: true }) });
+    const event = {
+      type: "StatesDiffer",
+      ...difference,
+      ...(this.replay.isSuspended && { isSuspended: true as const }),
+    } as const;
+    // A program may exit as soon as its store is open, so the warning of the replay must not wait for the engine.
+    if (found.isReplay) this.warnings.report(event);
+    else this.report(event);
   }
 
   private reportIncomparable(reason: string): void {
     if (this.wasIncomparable || this.context.migrator?.hasWork === true) return; // a migration may end the cause
     this.wasIncomparable = true;
-    this.report({ type: "StateNotCompared", reason });
+    this.warnings.report({ type: "StateNotCompared", reason });
   }
 
   private reportLackOfTime(): void {
     const index = this.context.migrator?.timelessAt ?? 0;
     this.hasLackedTime = true;
-    this.report({ type: "ActionLacksTime", index });
+    this.warnings.report({ type: "ActionLacksTime", index });
   }
 
   private diagnose(): string {

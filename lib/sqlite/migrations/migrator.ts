@@ -189,7 +189,7 @@ export class SqliteMigrator {
     if (count === 0 || program.timerMigrations?.[version] !== undefined) return;
     if (onlyAdds(program.migrations[version - 1] ?? "")) return;
     const message = `migration ${version} leaves the actions of waiting timers and wills (${count}) as they are, and the new code will get them. To rewrite or drop them, give it \`timerMigrations.${version}\` before it runs, or else add a further migration. If they still fit, let that function return its argument`;
-    host.comparer.report({ type: "TimersNotMigrated", version, count, message });
+    host.warnings.report({ type: "TimersNotMigrated", version, count, message });
   }
 
   private refuse(version: number, error: unknown): void {
@@ -199,7 +199,7 @@ export class SqliteMigrator {
 
   private fail(version: number, message: string): void {
     this.failed = { version, message };
-    this.parts.host.comparer.report({ type: "MigrationFailed", version, reason: "threw", message });
+    this.parts.host.warnings.report({ type: "MigrationFailed", version, reason: "threw", message });
     this.parts.onChange();
   }
 

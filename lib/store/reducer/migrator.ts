@@ -239,12 +239,12 @@ export class ReducerMigrator implements Migrator {
     if (this.hasWarned) return;
     this.hasWarned = true;
     const { machine } = this;
-    const { comparer, node } = this.host;
+    const { warnings, node } = this.host;
     const problem = machine.evolution.usesInitial
       ? "has replayed its log from another `initial` than the cluster began with, because it has no snapshot; put the old one back"
       : "ignores its option `initial`, because the cluster began with another";
     const message = `${node.metrics.value.nodeId} ${problem}. To change the shape of the state, raise \`version\` above ${this.version ?? 0}, and add a migration. ${START_AFRESH}`;
-    comparer.report({ type: "InitialIgnored", message });
+    warnings.report({ type: "InitialIgnored", message });
   }
 
   /** Says why the pending migration must not run; null if no timer would reach the new reducer unchecked. */
@@ -324,7 +324,7 @@ export class ReducerMigrator implements Migrator {
   }
 
   private reportFailure(version: number, reason: TrialFailure["reason"], message: string): void {
-    this.host.comparer.report({ type: "MigrationFailed", version, reason, message });
+    this.host.warnings.report({ type: "MigrationFailed", version, reason, message });
   }
 
   /** A program with a later migration has the `initial` of a later shape, by which no member should judge its own. */

@@ -15,7 +15,7 @@ export interface Basis {
   readonly after: string | null;
   /** The head afterwards, which no other state has ever had. Missing if the command changes nothing. */
   readonly head?: string;
-  /** For `Hosting.noteBasis`: who writes next. Logs store this name; it has nothing to do with the core's turns. */
+  /** For `LogRules.noteBasis`: who writes next. Logs store this name; it has nothing to do with the core's turns. */
   readonly turn?: unknown;
 }
 

@@ -12,13 +12,16 @@ export interface LogRules<R> {
   readonly refusals: Refusals;
   /** Gets the entries of each batch. */
   readonly actionGaps: ActionGaps;
-  /** True for a reducer: it takes `initial` and `migrate` entries, and runs the timers of a `fire` entry itself. */
-  readonly isReducer: boolean;
+  /**
+   * A reducer takes `initial` and `migrate` entries, and runs the timers of a `fire` entry itself. The entries of a
+   * database have a `Basis`, and have no effect if it is stale.
+   */
+  readonly type: "reducer" | "database";
   /** True if each action gets a context, and so needs a stamp with the cluster's time. */
   readonly hasContext: boolean;
   /** A table drops a large result, and then says that its action has taken effect. So a refusal must never be large. */
   readonly shortened: (result: R, characters: number) => R;
-  /** Null unless commands have a `Basis`. It hears of each, and must not change the state. */
-  readonly noteBasis: ((basis: Basis, isStale: boolean, entry: LogId) => void) | null;
+  /** Hears of each `Basis`, which only the commands of a database have. It must not change the state. */
+  readonly noteBasis: (basis: Basis, isStale: boolean, entry: LogId) => void;
   readonly beforeRestore: (neededVersion: number) => void;
 }

@@ -12,6 +12,7 @@ const never = () => false;
 describe("waitFor", () => {
   let node: FakeNode;
   let subscribersOfNode: number;
+  // eslint-disable-next-line @typescript-eslint/no-deprecated -- `observed` would count the node's own subscriber
   const subscribers = () => (node.folds as Subject<unknown>).observers.length;
   beforeEach(() => {
     jest.useFakeTimers();

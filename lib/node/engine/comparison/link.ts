@@ -25,7 +25,7 @@ const SNAPSHOT_DELAY_MS = 10_000;
 interface LinkParts {
   /** Null if the state machine can't be compared. A node's thread has a proxy even then. */
   readonly inspector: StateInspector | null;
-  /** If false, no standing ever comes. */
+  /** If false, no summary ever comes. */
   readonly isComparable: boolean;
   readonly loop: Pick<TurnLoop, "enqueue" | "finish" | "report">;
   readonly applier: Applier;
@@ -108,8 +108,8 @@ export class ComparisonLink {
         return this.remember({ ...this.note, digest: order.digest });
       case "unbind":
         return this.unbind();
-      case "standing":
-        return this.follow(order.standing);
+      case "summary":
+        return this.follow(order.summary);
       case "newState":
         return order.isConfirmed ? this.endNewness() : this.wantState(this.note.isNew);
       case "replaceState":
@@ -208,10 +208,10 @@ export class ComparisonLink {
     }
   }
 
-  private follow(standing: VerdictSummary): void {
-    const differedThrough = Math.max(standing.differedThrough, this.note.differedThrough);
-    this.parts.sources.follow({ ...standing, differedThrough });
-    this.remember({ ...this.note, isOutvoted: standing.isOutvoted, differedThrough }, standing.isSuspended);
+  private follow(summary: VerdictSummary): void {
+    const differedThrough = Math.max(summary.differedThrough, this.note.differedThrough);
+    this.parts.sources.follow({ ...summary, differedThrough });
+    this.remember({ ...this.note, isOutvoted: summary.isOutvoted, differedThrough }, summary.isSuspended);
   }
 
   private unbind(): void {

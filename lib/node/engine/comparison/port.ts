@@ -44,18 +44,7 @@ export interface Delivery {
   readonly past: Pick<Note, "isNew" | "differedThrough">;
 }
 
-type ReportedKind =
-  | "ComparisonChanged"
-  | "StatesDiffer"
-  | "StateNotCompared"
-  | "BackupInDoubt"
-  | "ActionLacksTime"
-  | "StateMigrated"
-  | "MigrationFailed"
-  | "TimersNotMigrated"
-  | "InitialIgnored"
-  | "ChangedOver"
-  | "TransactionDiverged";
+type ReportedKind = "ComparisonChanged" | "StatesDiffer" | "StateMigrated" | "ChangedOver" | "TransactionDiverged";
 
 /** An event without the term, which the engine adds. */
 export type ComparisonEvent = { [K in ReportedKind]: { readonly type: K } & EventBodies[K] }[ReportedKind];
@@ -74,7 +63,7 @@ export type ComparisonOrder =
   | { readonly type: "remember"; readonly digest: SharedDigest | null }
   /** The stored digest only warns from now on. */
   | { readonly type: "unbind" }
-  | { readonly type: "standing"; readonly standing: VerdictSummary }
+  | { readonly type: "summary"; readonly summary: VerdictSummary }
   /** A check has confirmed the state of this new member, or has found that it needs the leader's. */
   | { readonly type: "newState"; readonly isConfirmed: boolean }
   /** Makes this leader send its state to a new member that has asked for it. */

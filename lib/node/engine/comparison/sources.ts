@@ -36,7 +36,7 @@ export const NO_STANDING: VerdictSummary = Object.freeze({
  *   peer for its majority. Only with `strict: false` does the leader then send its state after all.
  */
 export class SnapshotSources {
-  private standing: VerdictSummary = NO_STANDING;
+  private summary: VerdictSummary = NO_STANDING;
   private givesEmptyPeersSnapshots = false;
   /** For each peer whose snapshot is being prepared: a token of the latest request. */
   private readonly requests = new Map<NodeId, object>();
@@ -49,26 +49,26 @@ export class SnapshotSources {
     private readonly admin: Pick<AdminCalls, "transferLeadership">,
   ) {}
 
-  follow(standing: VerdictSummary): void {
+  follow(summary: VerdictSummary): void {
     const { core } = this.node;
-    this.standing = standing;
+    this.summary = summary;
     const { mayTake } = this;
     this.keeper.policy?.keepReplay(this.keptReplayBytes);
-    this.giveEmptyPeersSnapshots(mayTake && (standing.differedThrough > 0 || standing.needsSnapshot));
-    if (mayTake && standing.needsSnapshot && core.snapshot === null) void this.takeSnapshot();
+    this.giveEmptyPeersSnapshots(mayTake && (summary.differedThrough > 0 || summary.needsSnapshot));
+    if (mayTake && summary.needsSnapshot && core.snapshot === null) void this.takeSnapshot();
   }
 
   get isSuspended(): boolean {
-    return this.standing.isSuspended;
+    return this.summary.isSuspended;
   }
 
   get isReplayChanged(): boolean {
-    return this.standing.isReplayChanged;
+    return this.summary.isReplayChanged;
   }
 
   /** While states differ, the majority may be wrong too, as after an edit that it has not noticed. */
   get isInDoubt(): boolean {
-    return this.standing.isInDoubt || this.standing.doStatesDiffer;
+    return this.summary.isInDoubt || this.summary.doStatesDiffer;
   }
 
   replaceState(peer: NodeId): void {
@@ -87,7 +87,7 @@ export class SnapshotSources {
   send(peer: NodeId, atLeast = 0): void {
     const request = {};
     this.requests.set(peer, request);
-    if (this.standing.isOutvoted || this.givesEmptyPeersSnapshots || atLeast > 0)
+    if (this.summary.isOutvoted || this.givesEmptyPeersSnapshots || atLeast > 0)
       void this.sendLater(peer, request, atLeast);
     else this.sendNow(peer);
   }
@@ -99,7 +99,7 @@ export class SnapshotSources {
 
   /** How much log this member keeps for a restart with the right code, if its disk has room. */
   private get keptReplayBytes(): number {
-    const { isOutvoted, isReplayChanged, doStatesDiffer } = this.standing;
+    const { isOutvoted, isReplayChanged, doStatesDiffer } = this.summary;
     if (this.options.compare?.strict !== true) return 0;
     if (isOutvoted || (isReplayChanged && doStatesDiffer)) return Infinity;
     return isReplayChanged ? UNDISPUTED_REPLAY_BYTES : 0;
@@ -107,18 +107,18 @@ export class SnapshotSources {
 
   /** A program that never takes a snapshot may need its whole log, and may lack a real `snapshot()`. */
   private get mayTake(): boolean {
-    return !this.standing.isReplayChanged && (this.keeper.policy !== null || this.node.core.snapshot !== null);
+    return !this.summary.isReplayChanged && (this.keeper.policy !== null || this.node.core.snapshot !== null);
   }
 
   private async sendLater(peer: NodeId, request: object, atLeast: LogIndex): Promise<void> {
     const isWanted = (): boolean => this.requests.get(peer) === request;
     try {
-      await this.handOverWhile(() => isWanted() && this.standing.isOutvoted, peer);
+      await this.handOverWhile(() => isWanted() && this.summary.isOutvoted, peer);
       await this.whenApplied(atLeast);
     } catch {
       return; // the node has ended
     }
-    const { doStatesDiffer, differedThrough, isReplayChanged } = this.standing;
+    const { doStatesDiffer, differedThrough, isReplayChanged } = this.summary;
     const isTooOld = (this.node.core.snapshot?.last.index ?? 0) < Math.max(1, differedThrough, atLeast);
     if (isWanted() && !isReplayChanged && (doStatesDiffer || isTooOld)) await this.takeSnapshot();
     if (isWanted()) this.sendNow(peer);
@@ -140,7 +140,7 @@ export class SnapshotSources {
     const timeoutMs = this.options.core.electionTimeoutMaxMs;
     const maxAttempts = this.options.compare?.strict === true ? Infinity : HAND_OVER_TIMEOUTS;
     for (let attempt = 0; attempt < maxAttempts && isNeeded(); attempt += 1) {
-      const successors = this.standing.majority.filter((id) => id !== peer);
+      const successors = this.summary.majority.filter((id) => id !== peer);
       // A `strict` leader is unfit, so the core hands over by itself. An event reports a transfer that fails.
       if (maxAttempts < Infinity)
         await this.admin
@@ -150,7 +150,7 @@ export class SnapshotSources {
     }
   }
 
-  /** Leaves the log as it is. Without a snapshot, an empty member gets the log until the standing changes. */
+  /** Leaves the log as it is. Without a snapshot, an empty member gets the log until the summary changes. */
   private async takeSnapshot(): Promise<void> {
     try {
       await this.keeper.takeWithoutCompaction();

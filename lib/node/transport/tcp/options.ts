@@ -85,7 +85,8 @@ const NUMBERS = {
   maxConnections: whole({ min: 1, max: 65_536 }, 256),
 } satisfies Record<Exclude<keyof TcpTransportOptions, "listen" | "secret" | "tls">, Rule<number>>;
 
-export const DEFAULT_TCP_OPTIONS = Object.freeze(settingsOf({}, NUMBERS, []));
+export const DEFAULT_TCP_OPTIONS: Readonly<Required<Omit<TcpTransportOptions, "listen" | "secret" | "tls">>> =
+  Object.freeze(settingsOf({}, NUMBERS, []));
 
 /** Checks the options and fills in the defaults. @throws {ConfigError} that lists all wrong options */
 export function tcpSettings(options: TcpTransportOptions): TcpSettings {

@@ -176,7 +176,8 @@ export function parseSecrets(text: string): Secrets {
     const name = parts.length === 1 ? "the secret" : `secret ${index + 1} of the ${parts.length} in the list`;
     const mistake = mistakeIn(part);
     if (mistake !== null) throw new Error(`${name} ${mistake}${part.length < MIN_LENGTH ? "" : `. ${ROTATION}`}`);
-    if (part.length < MIN_LENGTH) throw new Error(`${name} is too short`);
+    const hint = text.includes("\0") ? '; it has zero bytes, so read its file with the encoding "utf16le"' : "";
+    if (part.length < MIN_LENGTH) throw new Error(`${name} is too short${hint}`);
     if (new Set(part).size < MIN_DISTINCT_CHARACTERS) throw new Error(`${name} is easy to guess`);
   }
   const secrets = parts.filter((part) => part !== NONE);
