@@ -70,6 +70,8 @@ export class EventStream<F extends Fold = MetricsFold> {
   readonly isHeard = new BehaviorSubject(false);
   /** Emits before the turn with `NodeStopped`, for the last words of the node's own parts. */
   readonly closing = new Broadcast<void>();
+  /** Emits nothing, and ends like the other streams, just before them. A subscriber costs nothing in a turn. */
+  readonly ended = new Broadcast<never>();
   readonly failures: ListenerFailures;
   /** Takes the events that this process has about itself. */
   readonly outbox: Outbox;
@@ -132,8 +134,10 @@ export class EventStream<F extends Fold = MetricsFold> {
   /** Ends all streams after the last turn. `fault` is null if the node has stopped, and its error if it has failed. */
   end(fault: Error | null): void {
     this.hasEnded = true;
-    if (fault === null) this.turns.complete();
-    else this.turns.error(fault);
+    for (const subject of [this.ended, this.turns]) {
+      if (fault === null) subject.complete();
+      else subject.error(fault);
+    }
   }
 
   /**

@@ -19,18 +19,16 @@ export class FormatHold {
 
   /** Returns the proposals that may go on now. */
   release(): readonly Proposal[] {
-    return this.proposals.length > 0 && hasMinFormat(this.core.configuration) ? this.proposals.splice(0) : NONE;
+    return hasMinFormat(this.core.configuration) ? this.proposals.splice(0) : [];
   }
 
   /** Returns the proposals that have waited for a leader whose cluster this empty node has not joined after all. */
   abandon(): readonly Proposal[] {
     const { founding, leaderId } = this.core;
-    return founding !== null && leaderId === null ? this.proposals.splice(0) : NONE;
+    return founding !== null && leaderId === null ? this.proposals.splice(0) : [];
   }
 
   forgetDone(): void {
     this.proposals = this.proposals.filter(({ isDone }) => !isDone);
   }
 }
-
-const NONE: readonly Proposal[] = [];
