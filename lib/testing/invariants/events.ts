@@ -5,6 +5,7 @@ import type { RaftEvent, RaftEventBody, ReplicationState, Role } from "../../cor
 import type { CoreStatus } from "../../core/state.js";
 import { APPLICATION_RULES } from "../../events/application-metrics.js";
 import type { RaftMetrics } from "../../events/metrics.js";
+import { WARNING_RULES } from "../../events/warnings.js";
 import { must, type RunRecord } from "../invariants.js";
 
 /**
@@ -32,10 +33,11 @@ export function expectLateTurn(run: RunRecord, events: readonly RaftEventBody[],
   if (left > 0) run.unpublished.push({ left, status, endsWithApplied: events.at(-1)?.type === "EntriesApplied" });
 }
 
-/** The application's thread publishes events of these kinds itself. The compiler reports a missing application event. */
+/** The application's thread may publish events of these kinds itself. The compiler reports a missing application event. */
 const APPLICATION_THREAD_EVENTS: Record<keyof ApplicationEventBodies | "SubscriberFailed" | "EntriesApplied", unknown> =
   {
     ...APPLICATION_RULES,
+    ...WARNING_RULES,
     ProblemsReported: true,
     SubscriberFailed: true,
     EntriesApplied: true,
