@@ -26,7 +26,7 @@ export const SQLITE_MUTANTS: readonly SqliteMutant[] = [
         const table = this.followsTail ? host.table() : null;
         const effects = (table && this.tail.forecast(table))?.effects ?? [];
         if (effects.length === 0) return answerOnce(query);
-        return machine.rehearse(0, bounds.maxCommandBytes, (trial) => {
+        return machine.rehearse(0, host.limits.maxCommandBytes, (trial) => {
           if (!effects.every((effect) => trial.assume(effect))) trial.end();
           return answerOnce(query);
         });
