@@ -15,10 +15,12 @@ import { oldDirectory } from "../open/directory-v2/old-directory.js";
 import { started } from "../store/time/support.js";
 import { Authority } from "./certificates.js";
 import { defined } from "./defined.js";
+import { booking, BOOKINGS } from "./desks.js";
 import { stopAndCollect } from "./event-scenarios.js";
 import { removeInUse, temporaryDirectory } from "./file-fixture.js";
 import { ListMachine } from "./list-machine.js";
 import { MemoryCluster, outcomeOf } from "./memory-cluster.js";
+import { RolloutCluster } from "./rollout-cluster.js";
 
 const traceparent = `00-${"a".repeat(32)}-${"b".repeat(16)}-01`;
 
@@ -30,6 +32,16 @@ export const FIELD_SCENARIOS = {
     await cluster.start("b", { peers: { a: "a:1", b: "b:1" } });
     await cluster.advance(3_000);
     return stopAndCollect(cluster);
+  },
+
+  "a member with an edited reducer is suspended": async () => {
+    const cluster = await RolloutCluster.started({ initial: {}, reducer: booking(1) });
+    for (const each of BOOKINGS) await Promise.allSettled([cluster.dispatch(each)]);
+    await cluster.settle(2_000);
+    await cluster.stop("a"); // so the majority needs b
+    await cluster.start("b", { initial: {}, reducer: booking(2) });
+    await cluster.settle();
+    return cluster.eventsOf("StatesDiffer");
   },
 
   "a certificate has expired": async () => {
