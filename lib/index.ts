@@ -203,12 +203,12 @@ export type {
   Versioning,
 } from "./base/ports.js";
 export type { Problem } from "./core/problem.js";
-export type { Denial, PipeStatus, TableSizes } from "./core/application-events.js";
+export type { CallKind, CallOutcome, Denial, PipeStatus, TableSizes } from "./core/application-events.js";
 export type { Comparison } from "./core/events.js";
 export type { Move } from "./core/move.js";
 export type { ApplicationMetrics } from "./events/application-metrics.js";
 export type { VersionMetrics } from "./events/metrics.js";
-export type { OwnMetrics } from "./events/own-metrics.js";
+export type { CallTotals, OwnMetrics } from "./events/own-metrics.js";
 export type { CommittedMembership } from "./node/engine/calls/admin-calls.js";
 export type { CompareOptions } from "./node/engine/comparison/options.js";
 export type { SnapshotPolicy } from "./node/engine/options.js";

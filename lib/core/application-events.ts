@@ -91,6 +91,22 @@ export interface ApplicationEventBodies {
   BackupTaken: { readonly last: LogId; readonly bytes: number; readonly time: number };
 
   // — Any store, of itself —
+  /**
+   * ⊞ `count` writes or reads that this process has made have ended in this way. Plain nodes report it too. Each call
+   * counts once, up to 250 ms after its end. Calls that a stop ends come before `NodeStopped`.
+   */
+  CallsEnded: {
+    readonly kind: CallKind;
+    readonly outcome: CallOutcome;
+    readonly count: number;
+    /** The sum of their waiting times, each from the call to its end. */
+    readonly totalMs: number;
+    /**
+     * The calls in groups of similar waiting times, quickest first. `ms` is the mean of a group. Comparing it with a limit
+     * of two significant digits, as in `ms <= 250`, is right for every call of the group.
+     */
+    readonly times: readonly { readonly ms: number; readonly count: number }[];
+  };
   /** The store's `connection` has a new value, or a remote store has moved to another member. */
   ConnectionChanged: {
     readonly connection: "live" | "stale";
@@ -247,6 +263,16 @@ export interface StreamChange {
 
 /** Why a request was denied, as the `code` of its response. */
 export type Denial = "unauthorized" | "forbidden" | "host_not_allowed" | "cross_origin";
+
+export type CallKind = "write" | "read";
+
+/**
+ * - `done`: the write has taken effect, or the read has its answer.
+ * - `refused`: by the application's rules, with an `ActionRefusedError`, `AccessError`, `KeyReusedError` or `LockLostError`.
+ * - `failed`: with any other error, and without effect.
+ * - `unknown`: with a `ProposalIndeterminateError`, so the write may take effect.
+ */
+export type CallOutcome = "done" | "refused" | "failed" | "unknown";
 
 /** A change of a lock that this store holds. */
 export interface OwnLockChange {

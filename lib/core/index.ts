@@ -96,6 +96,8 @@ export type {
 
 // Types that the signatures above name
 export type {
+  CallKind,
+  CallOutcome,
   JobRun,
   LockChange,
   OwnLockChange,

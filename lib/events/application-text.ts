@@ -59,6 +59,11 @@ export const APPLICATION_KINDS: { readonly [K in keyof ApplicationEventBodies]: 
   BackupTaken: ["info", (e, node) => `${node} gave out a backup of ${e.bytes} bytes, through entry ${e.last.index}`],
 
   // — Any store, of itself —
+  CallsEnded: [
+    "debug",
+    (e, node) =>
+      `${count(e.count, e.kind)} of ${node} ended as ${e.outcome}, after ${(e.totalMs / e.count).toFixed(1)} ms on average`,
+  ],
   // On a member, `LeaderLost` and `NewLeader` have told it already. Only a remote store has the term 0.
   ConnectionChanged: [
     (e) => (e.term > 0 ? "debug" : "info"),

@@ -1,3 +1,4 @@
+import type { CallKind, CallOutcome } from "../core/application-events.js";
 import type { EventBodies } from "../core/events.js";
 
 /** What a store, remote or not, knows of itself. The counters begin at 0 when it is opened. */
@@ -14,7 +15,13 @@ export interface OwnMetrics {
   readonly jobsFinished: number;
   /** The runs of this process's jobs that have failed. */
   readonly jobsFailed: number;
+  /** This process's writes and reads that have ended (`CallsEnded`): their number for each outcome, and their `totalMs`. */
+  readonly calls: Readonly<Record<CallKind, CallTotals>>;
 }
+
+export type CallTotals = Readonly<Record<CallOutcome | "totalMs", number>>;
+
+const NO_CALLS: CallTotals = Object.freeze({ done: 0, refused: 0, failed: 0, unknown: 0, totalMs: 0 });
 
 export const NO_OWN_METRICS: OwnMetrics = {
   connection: "stale",
@@ -23,6 +30,7 @@ export const NO_OWN_METRICS: OwnMetrics = {
   jobsStarted: 0,
   jobsFinished: 0,
   jobsFailed: 0,
+  calls: Object.freeze({ write: NO_CALLS, read: NO_CALLS }),
 };
 
 /** For each kind of event: returns the numbers that it changes. Totals are set, never added up, so they can't drift. */
@@ -31,10 +39,15 @@ export type Rules<M, K extends keyof EventBodies> = {
 };
 
 export type OwnKind =
-  "ConnectionChanged" | "OwnLocksChanged" | "LockLost" | "JobStarted" | "JobEnded" | "ErrorReported";
+  "CallsEnded" | "ConnectionChanged" | "OwnLocksChanged" | "LockLost" | "JobStarted" | "JobEnded" | "ErrorReported";
 
 /** The fold of a node and that of a remote store share these rules. */
 export const OWN_RULES: Rules<OwnMetrics, OwnKind> = {
+  CallsEnded({ calls }, { kind, outcome, count, totalMs }) {
+    const before = calls[kind];
+    const after = { ...before, [outcome]: before[outcome] + count, totalMs: before.totalMs + totalMs };
+    return { calls: Object.freeze({ ...calls, [kind]: Object.freeze(after) }) };
+  },
   ConnectionChanged: (_, { connection }) => ({ connection }),
   OwnLocksChanged: (_, { locksHeld }) => ({ locksHeld }),
   LockLost: ({ locksLost }, { locksHeld }) => ({ locksHeld, locksLost: locksLost + 1 }),

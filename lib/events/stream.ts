@@ -1,8 +1,9 @@
-import { BehaviorSubject, concat, defer, map, Observable, of, scan, skipWhile } from "rxjs";
+import { BehaviorSubject, concat, defer, map, Observable, type Observer, of, scan, skipWhile } from "rxjs";
 import { withoutContext } from "../base/async-context.js";
 import type { Clock } from "../base/ports.js";
 import { Broadcast } from "../base/subjects.js";
 import type { EventType, RaftEvent, RaftEventBody } from "../core/events.js";
+import { CallCounter } from "./call-counter.js";
 import { ListenerFailures } from "./failures.js";
 import { CurrentValue, guarded } from "./guard.js";
 import type { MetricsFold } from "./metrics-fold.js";
@@ -70,16 +71,19 @@ export class EventStream<F extends Fold = MetricsFold> {
   readonly isHeard = new BehaviorSubject(false);
   /** Emits before the turn with `NodeStopped`, for the last words of the node's own parts. */
   readonly closing = new Broadcast<void>();
-  /** Emits nothing, and ends like the other streams, just before them. A subscriber costs nothing in a turn. */
+  /** Emits nothing, and ends like the other streams, before them. It ends the calls. A subscriber costs nothing in a turn. */
   readonly ended = new Broadcast<never>();
   readonly failures: ListenerFailures;
   /** Takes the events that this process has about itself. */
   readonly outbox: Outbox;
+  readonly calls: CallCounter;
   /** True while the listeners have a turn. */
   isPublishing = false;
 
   private lastAt = 0;
   private isClosing = false;
+  /** `NodeStopped`, while it waits for the calls that the stop ends. */
+  private heldBack: Turn["events"] = [];
   private hasEnded = false;
 
   constructor(
@@ -99,6 +103,7 @@ export class EventStream<F extends Fold = MetricsFold> {
     const hasFailed = (): boolean => fold.current.runningState === "failed";
     this.failures = new ListenerFailures(onUnhandledError, () => this.reportFailures(), hasFailed);
     this.outbox = new Outbox(options.clock, (reports) => this.tell(reports), this);
+    this.calls = new CallCounter(options.clock, () => this.isOpen && this.tell(this.calls.take()));
     const snapshot = (): ReturnType<F["snapshot"]> => fold.snapshot() as ReturnType<F["snapshot"]>;
     this.metrics = new CurrentValue(this.shown.pipe(map(snapshot)), snapshot, this.failures);
     this.events = guarded(this.listenTo(events, pace), this.failures);
@@ -118,26 +123,34 @@ export class EventStream<F extends Fold = MetricsFold> {
     // The other thread may have been in the midst of this turn when an own event took its time.
     if (turn.at < this.lastAt && this.options.lateTurnsSince !== undefined) turn = this.turnAt(this.lastAt, events);
     this.lastAt = turn.at;
-    if (events[events.length - 1]?.type === "NodeStopped") this.close();
-    this.next(turn);
+    const last = events[events.length - 1];
+    if (last?.type === "NodeStopped") this.publishLast(turn, last);
+    else this.next(turn);
     this.published.next();
     this.failures.noteTurn();
   }
 
   /** Publishes events of the application at once, as a turn of their own. Call it between turns, or use the `outbox`. */
   tell(reports: readonly Report<EventType>[]): void {
-    if (!this.isOpen) return;
-    const { term } = this.fold.current;
-    withoutContext(() => this.publish(this.ownTurn(reports.map((report) => ({ term, ...report })))));
+    if (this.isOpen) withoutContext(() => this.publish(this.ownTurn(this.withTerm(reports))));
   }
 
-  /** Ends all streams after the last turn. `fault` is null if the node has stopped, and its error if it has failed. */
+  /**
+   * Ends all streams after the last turn: at once, unless calls are pending. `fault` is null if the node has stopped, and
+   * its error if it has failed.
+   */
   end(fault: Error | null): void {
-    this.hasEnded = true;
-    for (const subject of [this.ended, this.turns]) {
-      if (fault === null) subject.complete();
-      else subject.error(fault);
-    }
+    const { calls } = this;
+    const finish = (): void => {
+      const events = [...this.withTerm(calls.take()), ...this.heldBack];
+      if (events.length > 0) this.next(this.ownTurn(events));
+      this.hasEnded = true;
+      endWith(fault, this.turns);
+    };
+    calls.close();
+    endWith(fault, this.ended);
+    if (calls.pending === 0) withoutContext(finish);
+    else withoutContext(() => void calls.whenDrained().then(finish));
   }
 
   /**
@@ -168,10 +181,25 @@ export class EventStream<F extends Fold = MetricsFold> {
     return { events, at, wallTime: clock.wallTime() - Math.round(clock.now() - at) };
   }
 
-  private close(): void {
+  /**
+   * A pending call ends only once the node's parts have seen the end, and its `CallsEnded` must precede `NodeStopped`.
+   * So with such calls, the fold takes `NodeStopped` now, but the event gets its `seq` and its listeners in `end`.
+   */
+  private publishLast(turn: Turn, stopped: RaftEventBody): void {
     this.isClosing = true;
     this.outbox.flush();
     this.closing.next();
+    this.calls.close();
+    const events = [...this.withTerm(this.calls.take()), ...turn.events];
+    if (this.calls.pending === 0) return this.next({ ...turn, events });
+    this.heldBack = events.splice(-1);
+    if (events.length > 0) this.next({ ...turn, events });
+    this.fold.apply(stopped, turn.at, this.fold.current.seq, turn.wallTime);
+  }
+
+  private withTerm(reports: readonly Report<EventType>[]): RaftEventBody[] {
+    const { term } = this.fold.current;
+    return reports.map((report) => ({ term, ...report }));
   }
 
   private next(turn: Turn): void {
@@ -183,6 +211,11 @@ export class EventStream<F extends Fold = MetricsFold> {
   private reportFailures(): void {
     if (this.isOpen) withoutContext(() => this.next(this.ownTurn([this.failures.take(this.fold.current.term)])));
   }
+}
+
+function endWith(fault: Error | null, subject: Pick<Observer<never>, "complete" | "error">): void {
+  if (fault === null) subject.complete();
+  else subject.error(fault);
 }
 
 function foldTurn<F extends Fold>(fold: F, { events, at, wallTime }: Turn): F {

@@ -104,11 +104,11 @@ export class Admission implements WriteAdmission {
   }
 
   /** Refuses all writes of `propose`, or none. A refusal must not hide that some have taken effect. */
-  admitBatch<T>(limitMs: number, propose: () => Promise<T>): Promise<T> {
+  admitBatch<T>(limitMs: number, propose: (refusal: Promise<never> | null) => Promise<T>): Promise<T> {
     const refusal = this.judge(this.clock.now(), limitMs, false);
     this.isInAdmittedBatch = true;
     try {
-      return refusal ?? propose();
+      return propose(refusal);
     } finally {
       this.isInAdmittedBatch = false;
     }
@@ -117,7 +117,7 @@ export class Admission implements WriteAdmission {
   noteAnswered(startedAt: number, count = 1): void {
     this.waiting -= count;
     this.answered += count;
-    if (count > 0) this.outcomes.noteSuccess("writes", count);
+    if (count > 0) this.outcomes.noteSuccess("write", count);
     this.hasKeptUp ||= this.clock.now() - startedAt < KEPT_UP_MS;
     if (startedAt > this.answeredThrough) this.answeredThrough = startedAt;
     if (this.isMeasuring || this.waiting >= BURST_WRITES) this.sample(this.clock.now());
@@ -127,7 +127,7 @@ export class Admission implements WriteAdmission {
     const now = this.clock.now();
     if (this.isMeasuring && this.isQueueAtFault(error, now, limitMs)) this.beginOverload(now, limitMs, canFailOver);
     this.waiting -= 1;
-    this.outcomes.noteFailure("writes", error, limitMs);
+    this.outcomes.noteFailure("write", error, limitMs);
   }
 
   noteClientTimeout(limitMs: number, isEverywhere: boolean): void {
@@ -241,7 +241,7 @@ export class Admission implements WriteAdmission {
     const retryAfterMs = Math.ceil(Math.min(waitMs, overload.limitMs));
     const message = `${this.stream.fold.current.nodeId} gets more writes than it can answer in time, and has refused this one; retry in ${retryAfterMs} ms`;
     const error = Object.assign(new OverloadedError("the queue of writes", Infinity), { message, retryAfterMs });
-    this.outcomes.noteFailure("writes", error, overload.limitMs);
+    this.outcomes.noteFailure("write", error, overload.limitMs);
     throw error;
   }
 

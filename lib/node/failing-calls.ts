@@ -2,7 +2,8 @@ import { ProposalIndeterminateError, type RaftError, StoppedError, TimeoutError 
 import type { Clock } from "../base/ports.js";
 import { judge } from "../base/retry-rules.js";
 import { diagnoseMetrics } from "../events/diagnosis.js";
-import type { CallKind, CallOutcomes } from "../events/internals.js";
+import type { CallKind } from "../core/application-events.js";
+import type { CallOutcomes } from "../events/internals.js";
 import type { ProblemReporter } from "../events/problems/reporter.js";
 import type { EventStream } from "../events/stream.js";
 import { Failures } from "./failures.js";
@@ -11,11 +12,11 @@ import { Failures } from "./failures.js";
 const MAX_GAP_MS = 120_000;
 /** Thousands of calls may fail at once, so the problem is rewritten no more often. */
 const REPORT_MS = 1_000;
-const KINDS: readonly CallKind[] = ["writes", "reads"];
+const KINDS: readonly CallKind[] = ["write", "read"];
 
 /** Lists `callsFailing`. It judges only the outcomes of calls, so it also covers the causes that no other watch knows. */
 export class FailingCalls implements CallOutcomes {
-  private readonly failures: Record<CallKind, Failures | null> = { writes: null, reads: null };
+  private readonly failures: Record<CallKind, Failures | null> = { write: null, read: null };
   private reportedAt = -Infinity;
   /** When a write has last succeeded while reads were failing. */
   private wroteAt = -Infinity;
@@ -27,7 +28,7 @@ export class FailingCalls implements CallOutcomes {
   ) {}
 
   noteSuccess(kind: CallKind, count = 1): void {
-    if (kind === "writes" && this.failures.reads !== null) this.wroteAt = this.clock.now();
+    if (kind === "write" && this.failures.read !== null) this.wroteAt = this.clock.now();
     const failures = this.failures[kind];
     if (failures === null) return;
     const now = this.clock.now();
@@ -50,7 +51,7 @@ export class FailingCalls implements CallOutcomes {
   }
 
   private report(now: number): void {
-    const { writes, reads } = this.failures;
+    const { write: writes, read: reads } = this.failures;
     const kinds = KINDS.filter((kind) => (this.failures[kind]?.extentAt(now) ?? "few") !== "few");
     const [latest] = kinds.flatMap((kind) => this.failures[kind] ?? []).sort((a, b) => b.lastAt - a.lastAt);
     this.reportedAt = now;
@@ -58,7 +59,8 @@ export class FailingCalls implements CallOutcomes {
     const isWriting = this.wroteAt > Math.max(reads?.streak?.firstAt ?? 0, now - MAX_GAP_MS);
     const isTotal = writes?.extentAt(now) === "all" || (reads?.extentAt(now) === "all" && !isWriting);
     const exception = isTotal ? "" : ", although some calls succeed";
-    this.problems.raise("callsFailing", { calls: kinds.join(" and "), exception, cause: this.causeOf(latest.error) });
+    const calls = kinds.map((kind) => `${kind}s`).join(" and ");
+    this.problems.raise("callsFailing", { calls, exception, cause: this.causeOf(latest.error) });
   }
 
   /** The message of a refusal may hold an age, which a problem must not. */

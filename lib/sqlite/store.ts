@@ -99,8 +99,8 @@ export class SqliteStore<T extends AnyTransactions = DatabaseTransactions, Q = N
     super(connected, settings);
     this.sqlite = connected.member;
     this.plainSql = plainSqlOf({
-      read: (query, options) => this.read(query, options),
-      dispatch: (batch, options) => super.dispatch(batch as never, options),
+      read: (query, options) => this.readSql(query, options),
+      dispatch: (batch, options) => this.submit(batch as never, options),
     });
   }
 
@@ -118,31 +118,20 @@ export class SqliteStore<T extends AnyTransactions = DatabaseTransactions, Q = N
    * Runs a transaction like `run`, with the options and errors of every store's `dispatch`.
    * @throws {ConfigError} if this member has no transaction of that name, or if options stand among its arguments.
    */
-  override async dispatch(
-    action: ActionOf<T>,
-    options?: DispatchOptions & UserOptions,
-  ): Promise<Dispatched<ResultOf<T>>> {
-    newCallOf(this.sqlite.program, action); // only an action may pass, never a ready-made entry
-    return super.dispatch(action, options);
+  override dispatch(action: ActionOf<T>, options?: DispatchOptions & UserOptions): Promise<Dispatched<ResultOf<T>>> {
+    return this.node.internals.calls.count("write", async () => {
+      newCallOf(this.sqlite.program, action); // only an action may pass, never a ready-made entry
+      return this.submit(action, options);
+    });
   }
 
   /** Calls `query` on this member. By default, it sees every transaction that was acknowledged before. */
   override read<A>(query: (sql: Sql) => A, options?: ReadOptions): Promise<Awaited<A>>;
   /** Returns `{ version }`, like the `read` of every store. */
   override read(options?: ReadOptions): Promise<SqliteState>;
-  override async read(first?: ((sql: Sql) => unknown) | ReadOptions, second?: ReadOptions): Promise<unknown> {
-    const [query, given = {}] = typeof first === "function" ? [first, second] : [undefined, first];
-    const { database, machine } = this.sqlite;
-    const { clock, limits: ofNode } = this.node.internals;
-    const checked = (sql: Sql): unknown => {
-      database.check();
-      return query === undefined ? this.state.value : query(sql);
-    };
-    // Every query begins with a read, so it waits here.
-    if (!database.isWaiting || !machine.isOpen) return this.node.read(checked as never, given);
-    const limits = limitsOf("read", given, ofNode.requestTimeoutMs, clock, READ_OPTIONS);
-    await database.whenMigrated(limits);
-    return this.node.read(checked as never, { ...given, timeoutMs: Math.max(1, limits.deadline - clock.now()) });
+  override read(first?: ((sql: Sql) => unknown) | ReadOptions, second?: ReadOptions): Promise<unknown> {
+    if (typeof first !== "function") return super.read(first);
+    return this.node.internals.calls.count("read", () => this.readSql(first, second));
   }
 
   /** Emits the answer of this member's database, and again whenever it changes. Is guarded and ends like `state`. */
@@ -177,6 +166,30 @@ export class SqliteStore<T extends AnyTransactions = DatabaseTransactions, Q = N
         filter((each): each is CommittedAction<ActionOf<T>> & typeof each => each.action !== null),
       );
     return iterable(read, options);
+  }
+
+  /** @internal */
+  protected override readState(options?: ReadOptions): Promise<SqliteState> {
+    return this.readSql(() => this.state.value, options);
+  }
+
+  private async readSql<A>(query: (sql: Sql) => A, given: ReadOptions = {}): Promise<A> {
+    const { database, machine } = this.sqlite;
+    const { clock, limits: ofNode } = this.node.internals;
+    const checked = (sql: Sql): A => {
+      database.check();
+      return query(sql);
+    };
+    const read = (options: ReadOptions): Promise<A> => this.settings.read(checked as never, options) as Promise<A>;
+    // Every query begins with a read, so it waits here.
+    if (!database.isWaiting || !machine.isOpen) return read(given);
+    const limits = limitsOf("read", given, ofNode.requestTimeoutMs, clock, READ_OPTIONS);
+    await database.whenMigrated(limits);
+    return read({ ...given, timeoutMs: Math.max(1, limits.deadline - clock.now()) });
+  }
+
+  private submit(action: ActionOf<T>, options: DispatchOptions & UserOptions = {}): Promise<Dispatched<ResultOf<T>>> {
+    return new Promise((resolve, reject) => this.session.dispatch(action, options, { resolve, reject }));
   }
 
   /** Returns no answer before the migrations. */

@@ -1,7 +1,7 @@
 import { RaftError, StoppedError, TimeoutError } from "../base/errors.js";
 import { systemClock } from "../base/ports.js";
 import type { NodeInternals } from "../events/internals.js";
-import type { RaftNode } from "../node/raft-node.js";
+import type { Node } from "../node/node.js";
 
 /**
  * Keeps a store that has just started from showing an older state than before its restart. After a crash, the stored
@@ -9,7 +9,7 @@ import type { RaftNode } from "../node/raft-node.js";
  * @throws {StoppedError} if the node was stopped before it had applied its log.
  */
 export async function catchUp(
-  node: Pick<RaftNode<never, unknown, void, unknown>, "read">,
+  node: Pick<Node<never, unknown, void, unknown>, "reader">,
   { clock, restart }: Pick<NodeInternals, "clock" | "restart">,
 ): Promise<void> {
   const { recall, electionTimeoutMaxMs } = restart();
@@ -23,7 +23,7 @@ export async function catchUp(
     if (clock.now() === startedAt) standstill.abort(new TimeoutError("read", timeoutMs));
   });
   try {
-    await node.read(undefined, { timeoutMs, signal: standstill.signal });
+    await node.reader(undefined, { timeoutMs, signal: standstill.signal });
   } catch (error) {
     // The store then begins with the stored state. The node's events and the next call tell what is wrong.
     if (!(error instanceof RaftError)) throw error;

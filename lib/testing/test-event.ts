@@ -268,6 +268,7 @@ export const EXAMPLES: { readonly [K in EventType]: Omit<BodyOf<K>, "type" | "te
   RequestsDenied: { reason: "unauthorized", count: 1 },
   WritesShed: { count: 3 },
   BackupTaken: { last: { index: 9, term: 1 }, bytes: 100, time: 1_700_000_000_000 },
+  CallsEnded: { kind: "write", outcome: "done", count: 2, totalMs: 8, times: [{ ms: 4, count: 2 }] },
   ConnectionChanged: { connection: "live", member: "a", reason: null },
   OwnLocksChanged: { locksHeld: 1, changes: [{ change: "granted", name: "outbox", token: 9, waitedMs: 4 }] },
   LockLost: { name: "outbox", token: 9, reason: "the cluster has ended its claim", locksHeld: 0 },

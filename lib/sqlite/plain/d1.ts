@@ -41,7 +41,15 @@ export function d1Of<T extends AnyTransactions, Q>(db: DatabaseStore<T, Q>, opti
   refuseUnknownOptions(options, ["user"]);
   const user = userOf(options);
   const caller = user === "" ? {} : { user };
-  const send: Send = (statements, how) => plainSql.run(plainSql.plan(statements, how), caller);
+  const { calls } = db.node.internals;
+  const send: Send = (statements, how) => {
+    try {
+      const plan = plainSql.plan(statements, how);
+      return calls.count(plan.writes ? "write" : "read", () => plainSql.run(plan, caller));
+    } catch (error) {
+      return calls.count("write", () => Promise.reject(error as Error)); // SQL that is refused may have been either
+    }
+  };
 
   const prepare: D1Binding["prepare"] = (text) => new Statement(send, statementsIn(requireText(text)), []);
   const batch: D1Binding["batch"] = async (statements) => {

@@ -1,4 +1,5 @@
 import type { Applied, CallOptions } from "../../base/call.js";
+import { isAttempt } from "../../base/caller-limit.js";
 import { encodeCommand } from "../../base/codec/index.js";
 import { fieldsOf } from "../../base/fields.js";
 import { limitsOf } from "../../base/limits.js";
@@ -21,13 +22,9 @@ export function pipeWrite({ admission, internals }: PipeService): Propose {
     const release = pendingBytes.reserve(payload.length);
     return admission.send(payload.length, {}, limits, send).finally(release);
   }
+  // A session has judged its action already.
   return (command, options) =>
-    admission.isNeeded && "command" in fieldsOf(command) && !isOfSession(options)
+    admission.isNeeded && "command" in fieldsOf(command) && !isAttempt(options)
       ? admit(command, options)
       : propose(command, options);
-}
-
-/** A session has judged its action already. Only its attempts name the caller's time limit. */
-function isOfSession(options: CallOptions): boolean {
-  return "callerLimitMs" in fieldsOf(options);
 }

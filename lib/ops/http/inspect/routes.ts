@@ -49,7 +49,7 @@ export function inspectRoutes(inspector: Inspector): Routes {
 async function sendState(store: InspectedStore, exchange: Exchange, { node, limits }: OpsService): Promise<void> {
   const params = paramsOf(exchange.query, PAGE_PARAMS);
   const selection = selectionOf(params, "state");
-  await store.read({ ...readOptionsOf(params, "linearizable", limits.callTimeoutMs), signal: exchange.gone });
+  await store.served.read({ ...readOptionsOf(params, "linearizable", limits.callTimeoutMs), signal: exchange.gone });
   const { state, index } = store.served.shown.value;
   exchange.set("Cache-Control", "no-store");
   exchange.json({ node: node.id, index, ...pageOf(state, selection) });
@@ -60,7 +60,7 @@ async function sendAnswer(store: InspectedStore, exchange: Exchange, { node, lim
   const selection = selectionOf(params, "answer");
   const name = queryNameOf(params, store.served.queries.names);
   const options = { ...readOptionsOf(params, "linearizable", limits.callTimeoutMs), signal: exchange.gone };
-  const answer = await store.query(name, argumentOf(params), options).catch((error: unknown) => {
+  const answer = await store.served.query(name, argumentOf(params), options).catch((error: unknown) => {
     if (exchange.gone.aborted || (error instanceof RaftError && !(error instanceof EncodingError))) throw error;
     throw new HttpProblem(409, "query_failed", `the query ${name} has failed: ${cut(messageOf(error), MAX_MESSAGE)}`);
   });
