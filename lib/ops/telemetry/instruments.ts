@@ -2,7 +2,7 @@ import type { Subscription } from "rxjs";
 import { isRemoteStore, nodeOf, type NodeOrStore } from "../../base/check.js";
 import type { StorageUsage } from "../../base/ports.js";
 import type { PipeStatus } from "../../core/application-events.js";
-import { membersOf, type Versions } from "../../core/configuration.js";
+import { membersOf } from "../../core/configuration.js";
 import type { Comparison, EventOf, EventType, RaftEvent, Role } from "../../core/events.js";
 import { hashOf } from "../../core/identity.js";
 import type { ApplicationMetrics } from "../../events/application-metrics.js";
@@ -10,6 +10,7 @@ import type { ObservableValue, PeerMetrics, RaftCounters, RaftMetrics } from "..
 import type { ObservedNode } from "../../events/operators.js";
 import { NO_OWN_METRICS, type OwnMetrics } from "../../events/own-metrics.js";
 import type { RaftNode } from "../../node/raft-node.js";
+import { hasEnded } from "../../events/problems/fold.js";
 import { CODES, RULES, stopsCalls } from "../../events/problems/rules.js";
 
 /** The parts of a node that the metrics need. You can pass any `RaftNode`. */
@@ -48,6 +49,10 @@ export interface Reading extends Named {
   readonly read: (metrics: RaftMetrics) => readonly Sample[];
   /** True if a remote store has it too. `read` then uses only what its metrics have. */
   readonly isOwn?: boolean;
+  /** True for a position, a size or a time: its last value stays true as the latest measurement, and 0 would be false. */
+  readonly isMeasurement?: boolean;
+  /** True if it tells of other members or of the cluster's data, of which a node that has ended knows nothing. */
+  readonly isAboutCluster?: boolean;
 }
 
 type Sample = readonly [value: number, labelValue?: string];
@@ -74,21 +79,19 @@ export const READINGS: readonly Reading[] = [
   gauge("calls_stopped", "", "1 while a problem keeps the node from answering calls.", (m) =>
     m.problems.some((problem) => problem.subject === m.nodeId && stopsCalls(problem)),
   ),
-  gauge("run_id", "", "A number that changes with each start of the node.", (m) => hashOf(m.runId)),
+  measurement("run_id", "", "A number that changes with each start of the node.", (m) => hashOf(m.runId)),
   gauge("outdated", "", "1 if the node needs a newer version of the state machine.", (m) => m.isOutdated),
-  gaugeBy("kind", "own_version", "", "The highest version that the node reads.", (m) => byKind(m.versions.own)),
-  gaugeBy("kind", "agreed_version", "", "The version that the cluster has agreed on.", (m) =>
-    byKind(m.versions.agreed),
-  ),
+  version("own", "The highest version that the node reads."),
+  version("agreed", "The version that the cluster has agreed on."),
   gauge("storage_full", "", "1 while the disk is full.", (m) => m.isStorageFull),
   gauge("unfit", "", "1 while the node is unfit to lead and to serve.", (m) => m.unfitReason !== null),
   gauge(
     "port_exposed",
     "",
     "1 while the Raft port is open to other machines without a secret or certificates.",
-    (m) => m.exposedAddress !== null,
+    (m) => m.exposedAddress !== null && !hasEnded(m),
   ),
-  gauge(
+  measurement(
     "certificate.expiry_timestamp",
     "s",
     "When the first certificate of the Raft port expires, in Unix time; 0 without certificates.",
@@ -101,53 +104,56 @@ export const READINGS: readonly Reading[] = [
     (c) => c.verdict === "differ",
   ),
   compared("outvoted", "", "1 while this member has diverged from the majority.", (c, id) => c.outvoted.includes(id)),
-  compared(
-    "equal_index",
-    "",
-    "The last entry at which all members were equal; 0 if none is known.",
-    (c) => c.equalIndex,
-  ),
+  {
+    ...compared(
+      "equal_index",
+      "",
+      "The last entry at which all members were equal; 0 if none is known.",
+      (c) => c.equalIndex,
+    ),
+    isMeasurement: true,
+  },
   compared(
     "unchecked_members",
     "{node}",
     "Members that the latest check has not covered.",
     (c) => Object.keys(c.unchecked).length,
   ),
-  gauge("has_leader", "", "1 if the node knows a leader.", (m) => m.leaderId !== null),
-  gauge("is_leader", "", "1 if the node is the leader.", (m) => m.leadership !== null),
+  gauge("has_leader", "", "1 if the node knows a leader.", (m) => m.leaderId !== null && !hasEnded(m)),
+  gauge("is_leader", "", "1 if the node is the leader.", (m) => m.leadership !== null && !hasEnded(m)),
   gaugeBy("role", "role", "", "1 for the node's role, 0 for the other roles.", (m) =>
-    ROLES.map((role) => [Number(m.role === role), role]),
+    ROLES.map((role) => [Number(m.role === role && !hasEnded(m)), role]),
   ),
-  gauge("term", "", "The current term. Each election raises it.", (m) => m.term),
-  gauge("voters", "{node}", "Members that vote.", (m) => m.membership.effective.voters.length),
-  gauge("learners", "{node}", "Members that don't vote.", (m) => m.membership.effective.learners.length),
-  gauge("log.last_index", "", "The last entry in the log.", (m) => m.lastLog.index),
-  gauge("log.persisted_index", "", "The last entry on the node's disk.", (m) => m.persisted.index),
-  gauge("log.commit_index", "", "The last entry known to be committed.", (m) => m.committed.index),
-  gauge("log.applied_index", "", "The last entry that the state machine has applied.", (m) => m.applied.index),
-  gauge("log.snapshot_index", "", "The last entry in the latest snapshot.", (m) => m.snapshot.index),
-  gauge("log.entries", "{entry}", "Entries that the log keeps.", (m) => m.lastLog.index - m.compacted.index),
+  measurement("term", "", "The current term. Each election raises it.", (m) => m.term),
+  measurement("voters", "{node}", "Members that vote.", (m) => m.membership.effective.voters.length),
+  measurement("learners", "{node}", "Members that don't vote.", (m) => m.membership.effective.learners.length),
+  measurement("log.last_index", "", "The last entry in the log.", (m) => m.lastLog.index),
+  measurement("log.persisted_index", "", "The last entry on the node's disk.", (m) => m.persisted.index),
+  measurement("log.commit_index", "", "The last entry known to be committed.", (m) => m.committed.index),
+  measurement("log.applied_index", "", "The last entry that the state machine has applied.", (m) => m.applied.index),
+  measurement("log.snapshot_index", "", "The last entry in the latest snapshot.", (m) => m.snapshot.index),
+  measurement("log.entries", "{entry}", "Entries that the log keeps.", (m) => m.lastLog.index - m.compacted.index),
   size("log.size", "The files of the log.", "logBytes"),
   size("snapshot.size", "The latest snapshot, and a new one while it is saved.", "snapshotBytes"),
   size("state.size", "The encoded state, as of the latest snapshot.", "stateBytes"),
   size("database.size", "The SQLite database.", "databaseBytes"),
-  size("disk.free", "The free space of the disk. Without SQLite, only while it is low.", "freeBytes"),
+  size("disk.free", "The free space of the disk.", "freeBytes"),
   size("disk.margin", "The space that the disk can spare; negative while it is low.", "marginBytes"),
-  gauge(
+  measurement(
     "backup.last_timestamp",
     "s",
     "When the node gave out its latest whole backup, in Unix time; 0 if it has given none since its start.",
     (m) => (m.application.lastBackupTime ?? 0) / 1000,
   ),
   gauge("proposals.pending", "{proposal}", "Accepted proposals without a result yet.", (m) => m.pendingProposals),
-  gaugeBy("peer", "peer.unreachable", "", "1 if the connection to the peer has failed.", (m) =>
+  gaugeOfEach("peer", "unreachable", "", "1 if the connection to the peer has failed.", (m) =>
     membersOf(m.membership.effective)
       .filter((id) => id !== m.nodeId)
       .map((id) => [Number(Object.hasOwn(m.unreachable, id)), id]),
   ),
-  gaugeBy(
+  gaugeOfEach(
     "peer",
-    "peer.lag_entries",
+    "lag_entries",
     "{entry}",
     "Entries that the peer lacks. On the leader only, and only for peers that have answered.",
     (m) =>
@@ -156,9 +162,12 @@ export const READINGS: readonly Reading[] = [
         matched === 0 && lastContactAt === null ? null : m.lastLog.index - matched,
       ),
   ),
-  gaugeBy("peer", "peer.round_trip", "s", "The latest round trip of a heartbeat. On the leader only.", (m) =>
-    byPeer(m, ({ rttMs }) => (rttMs === null ? null : rttMs / 1000)),
-  ),
+  {
+    ...gaugeOfEach("peer", "round_trip", "s", "The latest round trip of a heartbeat. On the leader only.", (m) =>
+      byPeer(m, ({ rttMs }) => (rttMs === null ? null : rttMs / 1000)),
+    ),
+    isMeasurement: true,
+  },
   ...counters({
     electionsStarted: ["elections.started", "{election}", "Elections that the node has started."],
     electionsWon: ["elections.won", "{election}", "Elections that the node has won."],
@@ -215,12 +224,20 @@ export const READINGS: readonly Reading[] = [
     "Slots that have not started a minute after their time.",
     "overdueSlots",
   ),
-  gaugeBy("pipe", "pipe.waiting", "", "1 while the pipe waits for its start.", ({ application }) =>
+  gaugeOfEach("pipe", "waiting", "", "1 while the pipe waits for its start.", ({ application }) =>
     (application.pipes ?? []).map(({ name, startIndex }) => [Number(startIndex === null), name]),
   ),
   ofPipes("backlog.transitions", "{transition}", "Transitions that the pipe has still to deliver.", (p) => p.backlog),
   ofPipes("backlog.size", "By", "The size of the backlog.", (p) => p.backlogBytes),
-  ofPipes("backlog.limit", "By", "The size beyond which the oldest transitions are dropped.", (p) => p.maxBacklogBytes),
+  {
+    ...ofPipes(
+      "backlog.limit",
+      "By",
+      "The size beyond which the oldest transitions are dropped.",
+      (p) => p.maxBacklogBytes,
+    ),
+    isMeasurement: true,
+  },
   ofPipes(
     "backlog.age",
     "s",
@@ -289,7 +306,8 @@ export function measuredNode(source: Measured): ReadNode {
 }
 
 /** The current values of a gauge or counter. */
-export function samplesOf({ read, isOwn = false }: Reading, metrics: RaftMetrics): readonly Sample[] {
+export function samplesOf({ read, isOwn = false, isAboutCluster }: Reading, metrics: RaftMetrics): readonly Sample[] {
+  if (isAboutCluster === true && hasEnded(metrics)) return [];
   return isOwn || isOfNode(metrics) ? read(metrics) : [];
 }
 
@@ -344,15 +362,14 @@ function gauge(name: string, unit: string, help: string, read: (metrics: RaftMet
   return { type: "gauge", name, unit, help, read: (metrics) => [[Number(read(metrics))]] };
 }
 
+function measurement(name: string, unit: string, help: string, read: (metrics: RaftMetrics) => number): Reading {
+  return { ...gauge(name, unit, help, read), isMeasurement: true };
+}
+
 /** A gauge without a value, unless the node has a data directory. */
 function size(name: string, help: string, field: Extract<keyof StorageUsage, `${string}Bytes`>): Reading {
-  return {
-    type: "gauge",
-    name,
-    unit: "By",
-    help,
-    read: ({ storage }) => (storage?.[field] === undefined ? [] : [[storage[field]]]),
-  };
+  const read: Reading["read"] = ({ storage }) => (storage?.[field] === undefined ? [] : [[storage[field]]]);
+  return { type: "gauge", name, unit: "By", help, read, isMeasurement: true };
 }
 
 /** A gauge without a value, unless the node compares its state. */
@@ -363,7 +380,7 @@ function compared(
   of: (comparison: Comparison, id: string) => number | boolean,
 ): Reading {
   const read: Reading["read"] = ({ comparison, nodeId }) => (comparison ? [[Number(of(comparison, nodeId))]] : []);
-  return { type: "gauge", name: `comparison.${name}`, unit, help, read };
+  return { type: "gauge", name: `comparison.${name}`, unit, help, read, isAboutCluster: true };
 }
 
 function ofApplication(
@@ -377,14 +394,19 @@ function ofApplication(
     const value = application[field];
     return value === undefined ? [] : [[typeof value === "number" ? value : Number(value === "live")]];
   };
-  return { type, name, unit, help, read, isOwn: field in NO_OWN_METRICS };
+  const isOwn = field in NO_OWN_METRICS;
+  return { type, name, unit, help, read, isOwn, isAboutCluster: type === "gauge" && !isOwn && field !== "streams" };
 }
 
 /** A gauge with a series for each pipe that has started. */
 function ofPipes(name: string, unit: string, help: string, of: (pipe: PipeStatus) => number): Reading {
-  return gaugeBy("pipe", `pipe.${name}`, unit, help, ({ application }) =>
+  return gaugeOfEach("pipe", name, unit, help, ({ application }) =>
     (application.pipes ?? []).filter(({ startIndex }) => startIndex !== null).map((pipe) => [of(pipe), pipe.name]),
   );
+}
+
+function gaugeOfEach(label: "peer" | "pipe", name: string, unit: string, help: string, read: Reading["read"]): Reading {
+  return { ...gaugeBy(label, `${label}.${name}`, unit, help, read), isAboutCluster: true };
 }
 
 function gaugeBy(label: string, name: string, unit: string, help: string, read: Reading["read"]): Reading {
@@ -398,11 +420,9 @@ function byCode({ problems }: RaftMetrics): Sample[] {
   ]);
 }
 
-function byKind({ machine, format }: Versions): Sample[] {
-  return [
-    [machine, "machine"],
-    [format, "format"],
-  ];
+function version(which: "own" | "agreed", help: string): Reading {
+  const read: Reading["read"] = (m) => (["machine", "format"] as const).map((kind) => [m.versions[which][kind], kind]);
+  return { ...gaugeBy("kind", `${which}_version`, "", help, read), isMeasurement: true };
 }
 
 function byPeer({ replication }: RaftMetrics, read: (peer: PeerMetrics) => number | null): Sample[] {

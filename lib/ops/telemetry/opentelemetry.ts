@@ -77,12 +77,16 @@ export function recordMetrics(source: Measured, options: RecordMetricsOptions = 
       return [meter[create](`rxraft.${name}`, settings), observerOf(reading, attributes)];
     }),
   );
+  const subscription = new Subscription();
+  // The first collection after the unsubscription ends the series, and is the last one.
   const collect: BatchObservableCallback = (result) => {
+    const now = subscription.closed ? null : node.metrics.value;
     for (const [instrument, observe] of readings)
-      for (const [value, series] of observe(node.metrics.value)) result.observe(instrument, value, series);
+      for (const [value, series] of observe(now)) result.observe(instrument, value, series);
+    // The SDK is iterating over its callbacks, and would skip the next one if this one left at once.
+    if (now === null) queueMicrotask(() => meter.removeBatchObservableCallback(collect, [...readings.keys()]));
   };
   meter.addBatchObservableCallback(collect, [...readings.keys()]);
-  const subscription = new Subscription(() => meter.removeBatchObservableCallback(collect, [...readings.keys()]));
   subscription.add(
     recordDurations(node, ({ name, unit, help }) => {
       const advice = { explicitBucketBoundaries: [...BUCKET_SECONDS] };
@@ -94,16 +98,19 @@ export function recordMetrics(source: Measured, options: RecordMetricsOptions = 
 }
 
 /**
- * Returns a function that reads the data points of one instrument. When a series disappears, the function reports it
- * one last time, as 0. Without this 0, an SDK with cumulative temporality would repeat the last value for ever. For
- * example, a peer that was removed while it was down would still show as unreachable.
+ * Returns a function that reads the data points of one instrument; null stands for the end of the recording.
+ *
+ * An SDK with cumulative temporality repeats the last value of a series for ever, so a former leader would still lead.
+ * A flag or an amount that disappears is therefore reported one last time, as 0. NaN would be more exact, but OTLP's
+ * JSON has it as null, for which a collector refuses the whole export.
  */
-function observerOf(reading: Reading, attributes: Attributes): (now: RaftMetrics) => [number, Attributes][] {
+function observerOf(reading: Reading, attributes: Attributes): (now: RaftMetrics | null) => [number, Attributes][] {
+  const endsWithZero = reading.type === "gauge" && reading.isMeasurement !== true;
   let known: (string | undefined)[] = [];
   return (now) => {
-    const samples = samplesOf(reading, now);
+    const samples = now === null ? [] : samplesOf(reading, now);
     const current = samples.map(([, key]) => key);
-    const vanished = known.filter((key) => !current.includes(key)).map((key) => [0, key] as const);
+    const vanished = known.filter((key) => endsWithZero && !current.includes(key)).map((key) => [0, key] as const);
     known = current;
     return [...samples, ...vanished].map(([value, key]) => [
       value,

@@ -62,7 +62,8 @@ export function registerMetrics(source: Measured, options: PrometheusOptions = {
   return shared.add(node, { node_id: node.id, ...labels });
 }
 
-const OWN_LABELS = ["node_id", "peer", "role", "le"];
+/** An application may replace `reason`, because the sum over all reasons is a true count too. */
+const OWN_LABELS = ["node_id", "code", "severity", "kind", "peer", "pipe", "role", "le"];
 
 /**
  * Each registered metric stores its `SharedMetrics` under this key. `registerMetrics` finds a registry's

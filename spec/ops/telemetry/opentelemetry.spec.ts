@@ -122,6 +122,58 @@ describe("OpenTelemetry in a memory cluster", () => {
     expect(() => traceProposals(follower.node)).toThrow(ConfigError);
   });
 
+  describe("a series that ends", () => {
+    let reader: Reader;
+    let meterProvider: MeterProvider;
+    beforeEach(() => (meterProvider = new MeterProvider({ readers: [(reader = new Reader())] })));
+    /** The highest value of each instrument. */
+    async function exported(): Promise<Record<string, number>> {
+      const { metrics } = defined((await reader.collect()).resourceMetrics.scopeMetrics[0]);
+      const highest = metrics.map(({ descriptor, dataPoints }) => [
+        descriptor.name.replace("rxraft.", ""),
+        Math.max(...dataPoints.map(({ value }) => Number(value))),
+      ]);
+      return Object.fromEntries(highest) as Record<string, number>;
+    }
+
+    it("shows no leader once the recording has ended, and keeps the positions and counters", async () => {
+      const recording = recordMetrics(leader.node, { meterProvider });
+      const before = await exported();
+      expect(before).toMatchObject({ running: 1, is_leader: 1, has_leader: 1, role: 1, "elections.won": 1 });
+      recording.unsubscribe();
+      const expected = { ...before, running: 0, is_leader: 0, has_leader: 0, role: 0 };
+      expect([await exported(), await exported()]).toEqual([expected, expected]);
+    });
+
+    it("does not overwrite the next recording of that node", async () => {
+      const recording = recordMetrics(leader.node, { meterProvider });
+      const before = await exported();
+      recording.unsubscribe();
+      recordMetrics(leader.node, { meterProvider });
+      expect([await exported(), await exported()]).toEqual([before, before]);
+    });
+
+    it("never shows a round trip of 0 on a former leader", async () => {
+      cluster.network.setFaults({ delayMs: [4, 4] });
+      await cluster.advance(300);
+      recordMetrics(leader.node, { meterProvider });
+      expect(await exported()).toMatchObject({ is_leader: 1, "peer.round_trip": 0.008 });
+      cluster.network.isolate(leader.id);
+      await cluster.advance(2_000);
+      expect(await exported()).toMatchObject({ is_leader: 0, "peer.round_trip": 0.008 });
+    });
+
+    it("never shows a full disk because the free space has become unknown", async () => {
+      const node = new FakeKvNode();
+      const storage = { logBytes: 1, snapshotBytes: 1, stateBytes: 1 };
+      recordMetrics(node, { meterProvider });
+      node.set({ storage: { ...storage, freeBytes: 500 } });
+      await exported();
+      node.set({ storage });
+      expect(await exported()).toMatchObject({ "disk.free": 500 });
+    });
+  });
+
   it("reports counters, histograms and gauges, resets a removed peer, and stops when unsubscribed", async () => {
     const reader = new Reader();
     const meterProvider = new MeterProvider({ readers: [reader] });

@@ -43,6 +43,30 @@ it("a new leader reports no lag for a peer that has not answered it", async () =
   expect(lags).toEqual([expect.not.stringContaining(`peer="${leader.id}"`)]);
 });
 
+it("a stopped leader has no role, and says nothing of its peers or of the cluster's data", async () => {
+  const stores = await StoreCluster.started();
+  const { store } = await stores.leader();
+  await stores.run(store.lock("x"));
+  await stores.clock.advance(2_000);
+  const series = (): string[] =>
+    linesOf(metricsText(store.node)()).filter((line) =>
+      /^rxraft_(peer_|table_|comparison_|role|\w+_leader)/.test(line),
+    );
+  expect(series()).toContain(`rxraft_table_locks{node_id="${store.node.id}"} 1`);
+  await stores.run(store.node.stop());
+  expect(series().filter((line) => !/^rxraft_(role|\w+_leader).* 0$/.test(line))).toEqual([]);
+});
+
+it("refuses each label that would replace one of its own series, except `reason`", () => {
+  const node = new FakeKvNode();
+  node.set({ application: { ...NO_APPLICATION_METRICS, pipes: [pipeStatus("hook")] } });
+  const text = metricsText(node)() + metricsText(leader.node)();
+  const names = new Set(Array.from(text.matchAll(/[{,](\w+)="/g), ([, name]) => defined(name)));
+  expect([names.delete("reason"), names.has("severity")]).toEqual([true, true]);
+  for (const name of names)
+    expect(() => registerMetrics(leader.node, { registry, labels: { [name]: "x" } })).toThrow(ConfigError);
+});
+
 describe("the comparison of states", () => {
   const comparisonLines = (node: Parameters<typeof metricsText>[0]): string[] =>
     linesOf(metricsText(node)()).flatMap((line) => /^rxraft_comparison_(.*)/.exec(line)?.[1] ?? []);

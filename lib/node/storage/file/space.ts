@@ -4,7 +4,7 @@ import type { LogIndex } from "../../../core/entry.js";
 import type { Disk } from "./disk.js";
 import type { OpenedStore } from "./recovery.js";
 import { MAX_RESERVE_BYTES, Reserve } from "./reserve.js";
-import { shortagesOf, volumeOf } from "./volume.js";
+import { roomOf, volumeOf } from "./volume.js";
 
 /** An unfinished snapshot is counted in steps of this size, because each step is an event. The reserve grows likewise. */
 const STEP_BYTES = 4 << 20;
@@ -31,10 +31,8 @@ export class Space implements StorageSpace {
     private readonly disk: Pick<Disk, "thread" | "shortages">,
   ) {
     this.#reserve = new Reserve(directory, disk.thread("background"));
-    const shortages = shortagesOf(directory, () => this.#usage.value.stateBytes);
-    this.usageAndMargin = combineLatest([this.usage, shortages]).pipe(
-      map(([usage, shortage]) => ({ ...usage, ...shortage })),
-    );
+    const rooms = roomOf(directory, () => this.#usage.value.stateBytes);
+    this.usageAndMargin = combineLatest([this.usage, rooms]).pipe(map(([usage, room]) => ({ ...usage, ...room })));
   }
 
   get freeBytes(): number {

@@ -1,6 +1,6 @@
 import type { StatsFs } from "node:fs";
 import { statfs } from "node:fs/promises";
-import { defer, distinctUntilKeyChanged, map, type Observable, repeat, startWith } from "rxjs";
+import { defer, distinctUntilChanged, map, type Observable, repeat, startWith } from "rxjs";
 import type { StorageUsage } from "../../../base/ports.js";
 import { backgroundClock } from "../../../base/real-clock.js";
 import { after } from "../../../base/waits.js";
@@ -11,9 +11,11 @@ const MEASURE_MS = 2_000;
 const WANTED = { ofState: 1.25, bytes: 256 << 20, atMostOfDisk: 0.1 };
 /** A large disk that is almost full is low too. */
 const SHARE = { ofDisk: 0.03, maxBytes: 4 * 2 ** 30 };
+/** A smaller change of the free space or of the margin is not worth an event. */
+const STEP_SHARE = 0.01;
 
 export type Volume = Readonly<Record<"freeBytes" | "totalBytes", number>>;
-type Shortage = Pick<StorageUsage, "freeBytes" | "marginBytes">;
+type Room = Pick<StorageUsage, "freeBytes" | "marginBytes">;
 
 /**
  * Null if the file system doesn't tell. The counts are in units of `frsize`, which older versions of Node.js omit. `bsize`
@@ -33,18 +35,23 @@ export async function volumeOf(directory: string): Promise<Volume | null> {
   }
 }
 
-/** The free space and the negative margin of a disk without a SQLite database while it is low; otherwise empty. */
-export function shortagesOf(directory: string, stateBytes: () => number): Observable<Shortage> {
+/** The free space and the margin of a disk without a SQLite database; empty while they are unknown. */
+export function roomOf(directory: string, stateBytes: () => number): Observable<Room> {
   return defer(() => volumeOf(directory)).pipe(
     repeat({ delay: () => after(MEASURE_MS, backgroundClock) }),
-    map((volume): Shortage => {
-      const { freeBytes = Infinity, totalBytes = 0 } = volume ?? {};
+    map((volume): Room => {
+      if (volume === null) return {};
+      const { freeBytes, totalBytes } = volume;
       const headroomBytes = Math.min(WANTED.bytes, WANTED.atMostOfDisk * totalBytes);
       const shareBytes = Math.min(SHARE.ofDisk * totalBytes, SHARE.maxBytes);
       const wantedBytes = Math.max(WANTED.ofState * stateBytes(), headroomBytes, shareBytes);
-      return freeBytes < wantedBytes ? { freeBytes, marginBytes: Math.floor(freeBytes - wantedBytes) } : {};
+      return { freeBytes, marginBytes: Math.floor(freeBytes - wantedBytes) };
     }),
-    startWith<Shortage>({}),
-    distinctUntilKeyChanged("marginBytes"),
+    startWith<Room>({}),
+    distinctUntilChanged((a, b) => isNear(a.freeBytes, b.freeBytes) && isNear(a.marginBytes, b.marginBytes)),
   );
+}
+
+function isNear(reported = 0, bytes = 0): boolean {
+  return Math.abs(reported - bytes) <= STEP_SHARE * Math.abs(reported);
 }

@@ -1,6 +1,6 @@
 import { promises, type StatsFs } from "node:fs";
 import { firstValueFrom, skip } from "rxjs";
-import { shortagesOf, volumeOf } from "../../../../lib/node/storage/file/volume.js";
+import { roomOf, volumeOf } from "../../../../lib/node/storage/file/volume.js";
 
 const [MIB, GIB] = [2 ** 20, 2 ** 30];
 const answer = (stats: object) => jest.spyOn(promises, "statfs").mockResolvedValue(stats as StatsFs);
@@ -17,6 +17,12 @@ it.each([
 
 it("a small state wants at most 4 GiB of a huge volume to be free", async () => {
   answer({ bsize: GIB, blocks: 100_000, bavail: 3 });
-  const shortage = await firstValueFrom(shortagesOf("data", () => MIB).pipe(skip(1)));
+  const shortage = await firstValueFrom(roomOf("data", () => MIB).pipe(skip(1)));
   expect(shortage).toEqual({ freeBytes: 3 * GIB, marginBytes: -GIB });
+});
+
+it("a disk that has room reports its free space and its margin too", async () => {
+  answer({ bsize: GIB, blocks: 100_000, bavail: 30 });
+  const room = await firstValueFrom(roomOf("data", () => MIB).pipe(skip(1)));
+  expect(room).toEqual({ freeBytes: 30 * GIB, marginBytes: 26 * GIB });
 });
