@@ -34,10 +34,10 @@ type Groups = Map<number, { count: number; totalUs: number }>;
 export class CallCounter {
   /** The counted calls that have not ended yet. */
   pending = 0;
-  #ended: Record<CallKind, Partial<Record<CallOutcome, Groups>>> = { write: {}, read: {} };
-  #cancelTimer: (() => void) | null = null;
+  private ended: Record<CallKind, Partial<Record<CallOutcome, Groups>>> = { write: {}, read: {} };
+  private cancelTimer: (() => void) | null = null;
   /** Null until `close`. Aborts when the last pending call has ended. */
-  #drained: Interruption | null = null;
+  private drained: Interruption | null = null;
 
   /** @param onDue called some time after a call has ended. It should publish what `take` returns. */
   constructor(
@@ -58,7 +58,7 @@ export class CallCounter {
 
   /** Like `count`, for `propose` and `dispatch`, which a second promise would slow down. Settle the caller only once. */
   begin<T>(kind: CallKind, resolve: Caller<T>["resolve"], reject: Caller<T>["reject"]): Caller<T> {
-    if (this.#drained !== null) return { resolve, reject };
+    if (this.drained !== null) return { resolve, reject };
     this.pending += 1;
     return new CountedCaller(this, kind, this.clock.now(), resolve, reject);
   }
@@ -66,21 +66,21 @@ export class CallCounter {
   /** Only a `CountedCaller` calls this. It runs no listener, so it is safe in the middle of a turn. */
   end(kind: CallKind, outcome: CallOutcome, startedAt: number): void {
     const us = Math.round(1000 * (this.clock.now() - startedAt));
-    const groups = (this.#ended[kind][outcome] ??= new Map());
+    const groups = (this.ended[kind][outcome] ??= new Map());
     const bound = roundedUp(us);
     let group = groups.get(bound);
     if (group === undefined) groups.set(bound, (group = { count: 0, totalUs: 0 }));
     group.count += 1;
     group.totalUs += us;
     this.pending -= 1;
-    if (this.#drained === null) this.#cancelTimer ??= this.#scheduleReport();
-    else if (this.pending === 0) this.#drained.abort(null);
+    if (this.drained === null) this.cancelTimer ??= this.scheduleReport();
+    else if (this.pending === 0) this.drained.abort(null);
   }
 
   /** Returns the events for the calls that have ended since the last `take`. */
   take(): Report<"CallsEnded">[] {
-    const ended = this.#ended;
-    this.#ended = { write: {}, read: {} };
+    const ended = this.ended;
+    this.ended = { write: {}, read: {} };
     return (["write", "read"] as const).flatMap((kind) =>
       Object.entries(ended[kind]).map(([outcome, groups]) => eventOf(kind, outcome as CallOutcome, groups)),
     );
@@ -88,19 +88,19 @@ export class CallCounter {
 
   /** Calls that begin from now on don't count, and `onDue` is no longer called. */
   close(): void {
-    this.#cancelTimer?.();
-    this.#drained ??= new Interruption();
-    if (this.pending === 0) this.#drained.abort(null);
+    this.cancelTimer?.();
+    this.drained ??= new Interruption();
+    if (this.pending === 0) this.drained.abort(null);
   }
 
   /** Call it after `close`. */
   whenDrained(): Promise<void> {
-    return pause(CLOSE_MS, this.clock, this.#drained ?? undefined);
+    return pause(CLOSE_MS, this.clock, this.drained ?? undefined);
   }
 
-  #scheduleReport(): () => void {
+  private scheduleReport(): () => void {
     const report = (): void => {
-      this.#cancelTimer = null;
+      this.cancelTimer = null;
       this.onDue();
     };
     return withoutContext(() => this.clock.schedule(GATHER_MS, report));

@@ -15,13 +15,27 @@ export interface OwnMetrics {
   readonly jobsFinished: number;
   /** The runs of this process's jobs that have failed. */
   readonly jobsFailed: number;
-  /** This process's writes and reads that have ended (`CallsEnded`): their number for each outcome, and their `totalMs`. */
+  /** This process's writes and reads that have ended (`CallsEnded`). */
   readonly calls: Readonly<Record<CallKind, CallTotals>>;
 }
 
-export type CallTotals = Readonly<Record<CallOutcome | "totalMs", number>>;
+/** The number of calls with each outcome, and their waiting times. */
+export interface CallTotals extends Readonly<Record<CallOutcome, number>> {
+  readonly totalMs: number;
+  /** For some limits from 1 to 10,000 ms: how many calls were done or refused within that time. */
+  readonly answeredWithinMs: Readonly<Record<number, number>>;
+}
 
-const NO_CALLS: CallTotals = Object.freeze({ done: 0, refused: 0, failed: 0, unknown: 0, totalMs: 0 });
+const LIMITS_MS = [1, 5, 10, 25, 50, 100, 250, 500, 1000, 2500, 5000, 10_000];
+const answeredWithinMs = Object.freeze(Object.fromEntries(LIMITS_MS.map((limitMs) => [limitMs, 0])));
+const NO_CALLS: CallTotals = Object.freeze({
+  done: 0,
+  refused: 0,
+  failed: 0,
+  unknown: 0,
+  totalMs: 0,
+  answeredWithinMs,
+});
 
 export const NO_OWN_METRICS: OwnMetrics = {
   connection: "stale",
@@ -43,11 +57,9 @@ export type OwnKind =
 
 /** The fold of a node and that of a remote store share these rules. */
 export const OWN_RULES: Rules<OwnMetrics, OwnKind> = {
-  CallsEnded({ calls }, { kind, outcome, count, totalMs }) {
-    const before = calls[kind];
-    const after = { ...before, [outcome]: before[outcome] + count, totalMs: before.totalMs + totalMs };
-    return { calls: Object.freeze({ ...calls, [kind]: Object.freeze(after) }) };
-  },
+  CallsEnded: ({ calls }, event) => ({
+    calls: Object.freeze({ ...calls, [event.kind]: withCalls(calls[event.kind], event) }),
+  }),
   ConnectionChanged: (_, { connection }) => ({ connection }),
   OwnLocksChanged: (_, { locksHeld }) => ({ locksHeld }),
   LockLost: ({ locksLost }, { locksHeld }) => ({ locksHeld, locksLost: locksLost + 1 }),
@@ -58,3 +70,17 @@ export const OWN_RULES: Rules<OwnMetrics, OwnKind> = {
   }),
   ErrorReported: () => ({}),
 };
+
+function withCalls(totals: CallTotals, { outcome, count, totalMs, times }: EventBodies["CallsEnded"]): CallTotals {
+  const answered = outcome === "done" || outcome === "refused" ? times : [];
+  const within = Object.entries(totals.answeredWithinMs).map(([limitMs, before]): [string, number] => [
+    limitMs,
+    answered.reduce((sum, group) => (group.ms <= Number(limitMs) ? sum + group.count : sum), before),
+  ]);
+  return Object.freeze({
+    ...totals,
+    [outcome]: totals[outcome] + count,
+    totalMs: totals.totalMs + totalMs,
+    answeredWithinMs: Object.freeze(Object.fromEntries(within)),
+  });
+}

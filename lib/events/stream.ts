@@ -190,9 +190,9 @@ export class EventStream<F extends Fold = MetricsFold> {
     this.outbox.flush();
     this.closing.next();
     this.calls.close();
-    const events = [...this.withTerm(this.calls.take()), ...turn.events];
-    if (this.calls.pending === 0) return this.next({ ...turn, events });
-    this.heldBack = events.splice(-1);
+    const events = [...turn.events.slice(0, -1), ...this.withTerm(this.calls.take())];
+    if (this.calls.pending === 0) return this.next({ ...turn, events: [...events, stopped] });
+    this.heldBack = [stopped];
     if (events.length > 0) this.next({ ...turn, events });
     this.fold.apply(stopped, turn.at, this.fold.current.seq, turn.wallTime);
   }

@@ -36,14 +36,18 @@ const COUNTED_ROWS: readonly CountedRow[] = [
   { operation: "propose", place: "follower", callers: 64 },
   { operation: "dispatch", place: "follower", callers: 1 },
   { operation: "dispatch", place: "follower", callers: 64 },
+  { operation: "propose", place: "follower", callers: 1, hasListener: true },
+  { operation: "propose", place: "follower", callers: 64, hasListener: true },
+  { operation: "dispatch", place: "follower", callers: 1, hasListener: true },
+  { operation: "dispatch", place: "follower", callers: 64, hasListener: true },
   { operation: "limiter", place: "follower", callers: 64 },
   { operation: "order", place: "follower", callers: 1 },
   { operation: "order", place: "spread", callers: 63 },
   { operation: "read", place: "follower", callers: 1 },
 ];
 
-export function wordsOf({ operation, place, callers }: Row | CountedRow): string {
-  return [operation, place, callers].join();
+export function wordsOf(row: Row | CountedRow): string {
+  return [row.operation, row.place, row.callers, ...("hasListener" in row ? ["listener"] : [])].join();
 }
 
 export function selectRows(work: Work, selectors: readonly string[]): Row[] {

@@ -88,7 +88,7 @@ describe("a node's life", () => {
     await expect(node.propose("x")).rejects.toMatchObject({ name: "StoppedError", state: "not started" });
     await expect(node.read("")).rejects.toMatchObject({ name: "StoppedError", state: "not started" });
     await node.stop();
-    expect(events.map(({ type, seq }) => `${seq} ${type}`)).toEqual(["1 NodeStopped"]);
+    expect(events.map(({ type, seq }) => `${seq} ${type}`)).toEqual(["1 CallsEnded", "2 CallsEnded", "3 NodeStopped"]);
     await expect(node.propose("x")).rejects.toMatchObject({ name: "StoppedError", state: "stopped" });
     await expect(node.start()).rejects.toMatchObject({ name: "StoppedError" });
   });

@@ -1,14 +1,14 @@
 import type { Subscription } from "rxjs";
 import { isRemoteStore, nodeOf, type NodeOrStore } from "../../base/check.js";
 import type { StorageUsage } from "../../base/ports.js";
-import type { PipeStatus } from "../../core/application-events.js";
+import type { CallKind, CallOutcome, PipeStatus } from "../../core/application-events.js";
 import { membersOf } from "../../core/configuration.js";
 import type { Comparison, EventOf, EventType, RaftEvent, Role } from "../../core/events.js";
 import { hashOf } from "../../core/identity.js";
 import type { ApplicationMetrics } from "../../events/application-metrics.js";
 import type { ObservableValue, PeerMetrics, RaftCounters, RaftMetrics } from "../../events/metrics.js";
 import type { ObservedNode } from "../../events/operators.js";
-import { NO_OWN_METRICS, type OwnMetrics } from "../../events/own-metrics.js";
+import { type CallTotals, NO_OWN_METRICS, type OwnMetrics } from "../../events/own-metrics.js";
 import type { RaftNode } from "../../node/raft-node.js";
 import { hasEnded } from "../../events/problems/fold.js";
 import { CODES, RULES, stopsCalls } from "../../events/problems/rules.js";
@@ -68,6 +68,7 @@ export interface Histogram extends Named {
 type Measurement = readonly [ms: number, count: number];
 
 const ROLES: readonly Role[] = ["leader", "follower", "preCandidate", "candidate", "learner"];
+const OUTCOMES: readonly CallOutcome[] = ["done", "refused", "failed", "unknown"];
 
 /** The gauges and counters of `/metrics`, `rxraft/prometheus` and `rxraft/opentelemetry`. */
 export const READINGS: readonly Reading[] = [
@@ -266,6 +267,8 @@ export const READINGS: readonly Reading[] = [
   ofApplication("counter", "jobs.started", "{run}", "Runs of jobs that have started in this process.", "jobsStarted"),
   ofApplication("counter", "jobs.finished", "{run}", "Runs that have finished.", "jobsFinished"),
   ofApplication("counter", "jobs.failed", "{run}", "Runs that have thrown.", "jobsFailed"),
+  ...ofCalls("write"),
+  ...ofCalls("read"),
 ];
 
 export const HISTOGRAMS: readonly Histogram[] = [
@@ -388,7 +391,7 @@ function ofApplication(
   name: string,
   unit: string,
   help: string,
-  field: Exclude<keyof ApplicationMetrics, "requestsDenied" | "pipes">,
+  field: Exclude<keyof ApplicationMetrics, "requestsDenied" | "pipes" | "calls">,
 ): Reading {
   const read: Reading["read"] = ({ application }) => {
     const value = application[field];
@@ -396,6 +399,27 @@ function ofApplication(
   };
   const isOwn = field in NO_OWN_METRICS;
   return { type, name, unit, help, read, isOwn, isAboutCluster: type === "gauge" && !isOwn && field !== "streams" };
+}
+
+/** These are no histograms, because the libraries would record each call of a busy process one by one. */
+function ofCalls(kind: CallKind): Reading[] {
+  const counter = (name: string, unit: string, help: string, of: (totals: CallTotals) => Sample[]): Reading => {
+    const read: Reading["read"] = ({ application }) => of(application.calls[kind]);
+    return { type: "counter", name: `calls.${kind}.${name}`, unit, help, read, isOwn: true };
+  };
+  const ended = counter("ended", "{call}", `The ${kind}s that this process has made.`, (totals) =>
+    OUTCOMES.map((outcome) => [totals[outcome], outcome]),
+  );
+  const answered = counter("answered", "{call}", `The ${kind}s that were done or refused within a time.`, (totals) =>
+    Object.entries(totals.answeredWithinMs).map(([ms, count]) => [count, String(Number(ms) / 1000)]),
+  );
+  return [
+    { ...ended, label: "outcome" },
+    { ...answered, label: "within_seconds" },
+    counter("wait", "s", `The time for which the callers of ${kind}s have waited.`, ({ totalMs }) => [
+      [totalMs / 1000],
+    ]),
+  ];
 }
 
 /** A gauge with a series for each pipe that has started. */

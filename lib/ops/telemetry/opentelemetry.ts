@@ -53,7 +53,7 @@ export interface RecordMetricsOptions {
 /**
  * Reports a node's metrics, with the attribute `rxraft.node.id`. Gauges and counters are read at each collection.
  * Histograms start recording with this call. A stopped or failed node reports `rxraft.running` as 0. A remote store
- * reports its connection, its own locks and its jobs, with its name as `rxraft.node.id`.
+ * reports its calls, its connection, its own locks and its jobs, with its name as `rxraft.node.id`.
  *
  * @returns a subscription that ends the reports when you unsubscribe.
  * @throws {ConfigError} if an option is unknown.

@@ -39,7 +39,7 @@ export interface PrometheusOptions {
  * Adds a node's metrics to a registry, with the label `node_id`. Several nodes can share a registry. Gauges and
  * counters are read at each scrape. Histograms start recording with this call. A stopped or failed node shows
  * `rxraft_running 0` until you unsubscribe, or register a new node with the same id and labels. A remote store has
- * the series of its connection, its own locks and its jobs, with its name as `node_id`.
+ * the series of its calls, its connection, its own locks and its jobs, with its name as `node_id`.
  *
  * @returns a subscription that removes the node's series when you unsubscribe.
  * @throws {ConfigError} if an option is wrong, or if the registry already has a live node with the same id and labels.
@@ -62,8 +62,8 @@ export function registerMetrics(source: Measured, options: PrometheusOptions = {
   return shared.add(node, { node_id: node.id, ...labels });
 }
 
-/** An application may replace `reason`, because the sum over all reasons is a true count too. */
-const OWN_LABELS = ["node_id", "code", "severity", "kind", "peer", "pipe", "role", "le"];
+/** An application may replace `reason` or `outcome`, because the sum over their values is a true count too. */
+const OWN_LABELS = ["node_id", "code", "severity", "kind", "peer", "pipe", "role", "le", "within_seconds"];
 
 /**
  * Each registered metric stores its `SharedMetrics` under this key. `registerMetrics` finds a registry's

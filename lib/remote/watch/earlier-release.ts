@@ -1,5 +1,7 @@
 /** Tells the answers of a member whose release is no longer supported, so that no other code meets them. */
+import type { StreamItem } from "../../events/buffer.js";
 import type { RaftMetrics } from "../../events/metrics.js";
+import { NO_OWN_METRICS } from "../../events/own-metrics.js";
 import type { Identity } from "./trusted-addresses.js";
 
 export class EarlierReleaseError extends Error {
@@ -8,9 +10,17 @@ export class EarlierReleaseError extends Error {
   }
 }
 
-/** `writesShed` is the newest of the required fields, so metrics that have it have all the others too. */
+/** Metrics that have `writesShed` have all other required fields too, apart from `calls`. */
 export function isOfEarlierRelease({ application }: Partial<RaftMetrics>): boolean {
   return application?.writesShed === undefined;
+}
+
+/** A member of 0.8.0 counts no calls, so its metrics get zeros. @throws {EarlierReleaseError} */
+export function ofThisRelease(item: StreamItem): StreamItem {
+  if (item.type !== "CurrentState") return item;
+  const { metrics } = item;
+  if (isOfEarlierRelease(metrics)) throw new EarlierReleaseError();
+  return { ...item, metrics: { ...metrics, application: { ...NO_OWN_METRICS, ...metrics.application } } };
 }
 
 /** A member that names no history might belong to any cluster. @throws {EarlierReleaseError} */

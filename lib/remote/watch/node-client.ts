@@ -3,7 +3,7 @@ import { isMemberFailure } from "../member/failure-codes.js";
 import type { NodeId } from "../../core/entry.js";
 import type { StreamItem } from "../../events/buffer.js";
 import { addressedTo, Balancers, WrongNodeError } from "./balancers.js";
-import { EarlierReleaseError, isEarlierRefusal, refuseEarlierIdentity, isOfEarlierRelease } from "./earlier-release.js";
+import { EarlierReleaseError, isEarlierRefusal, ofThisRelease, refuseEarlierIdentity } from "./earlier-release.js";
 import { introductionFrom, NODE_HEADER } from "./introduction.js";
 import { type GivenIdentities, type Identity, StrangerError } from "./trusted-addresses.js";
 import { withoutToken } from "./privacy.js";
@@ -101,9 +101,7 @@ export class NodeClient {
 
   async *#batchesOf(response: Response, parser: SseParser): AsyncGenerator<Batch> {
     for await (const text of this.#textOf(response)) {
-      const items = parser.push(text).map(({ data }) => JSON.parse(data) as StreamItem);
-      if (items.some((item) => item.type === "CurrentState" && isOfEarlierRelease(item.metrics)))
-        throw new EarlierReleaseError();
+      const items = parser.push(text).map(({ data }) => ofThisRelease(JSON.parse(data) as StreamItem));
       yield { items, id: parser.lastEventId };
     }
     throw new Error(`${this.url} has ended its event stream`);

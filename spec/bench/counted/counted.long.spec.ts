@@ -69,7 +69,7 @@ describeOnLinux("npm run bench", () => {
     });
 
     it("agrees with a copy of the build in all workloads", async () => {
-      expectAgreement(await countCopy([]), 8);
+      expectAgreement(await countCopy([]), 12);
     });
 
     it("says that a planted cost misses the budget, and names its function and its statement", async () => {

@@ -10,6 +10,8 @@ export interface CountedRow {
   readonly place: "follower" | "spread";
   /** On all members together. */
   readonly callers: number;
+  /** True if every member has a reporter, which ignores its events. */
+  readonly hasListener?: boolean;
 }
 
 export interface Member {

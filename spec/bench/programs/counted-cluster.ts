@@ -33,7 +33,7 @@ const REST_MS = 3000;
 const HEARTBEAT_MS = 100;
 const WARM_UP_SHARE = 0.25;
 
-const { build, directory, operation, place, callers } = JSON.parse(process.argv[2] ?? "") as CountedTask;
+const { build, directory, operation, place, callers, hasListener } = JSON.parse(process.argv[2] ?? "") as CountedTask;
 // Node.js gives applications the CommonJS build, which also loads without the real event loop.
 const require = createRequire(`${build}cjs/`);
 const load = (name: string): unknown => require(fileURLToPath(entryPointIn(build, name, "default")));
@@ -68,9 +68,10 @@ function loadWorkerCode(): string {
 
 /** Returns the members that have callers. */
 async function openCluster(): Promise<Member[]> {
+  const listener = hasListener === true && { reporter: (): void => undefined };
   // Comparing states paces itself by the time that its work takes, which is zero here.
   const open = (id: string, seed: number): Promise<Member> =>
-    openMember(operation, load, { id, seed, peers: PEERS, dataDir: join(directory, id), compare: false });
+    openMember(operation, load, { id, seed, peers: PEERS, dataDir: join(directory, id), compare: false, ...listener });
   const all = await Promise.all(Object.keys(PEERS).map(open));
   await loop.sleep(REST_MS);
   for (const { call } of all) await call(); // opens its session

@@ -114,6 +114,13 @@ const EFFECTS: Partial<Record<EventType, Record<string, unknown>>> = {
   StreamsChanged: { "application.streams": 1 },
   RequestsDenied: { "application.requestsDenied.unauthorized": 1 },
   WritesShed: { "application.writesShed": 3 },
+  CallsEnded: {
+    "application.calls.write.done": 2,
+    "application.calls.write.totalMs": 8,
+    "application.calls.write.answeredWithinMs": Object.fromEntries(
+      [1, 5, 10, 25, 50, 100, 250, 500, 1000, 2500, 5000, 10_000].map((limitMs) => [limitMs, limitMs < 4 ? 0 : 2]),
+    ),
+  },
   ConnectionChanged: { "application.connection": "live" },
   OwnLocksChanged: { "application.locksHeld": 1 },
   LockLost: { "application.locksLost": 1 },

@@ -69,7 +69,7 @@ describe("the turn loop", () => {
     await cluster.leader();
     await Promise.all(Array.from({ length: 100 }, (_, i) => node.propose(`x${i}`)));
     await cluster.advance(1_000);
-    expect(emissions).toBe(withEvents);
+    expect(emissions).toBe(withEvents + 1); // `CallsEnded` has a turn of its own
     expect(turns).toBeGreaterThanOrEqual(withEvents);
     await cluster.stop();
   });
@@ -265,6 +265,7 @@ describe("the turn loop", () => {
       "LeaderLost",
       "RoleChanged",
       "FatalErrorRaised",
+      "CallsEnded",
       "NodeStopped",
     ];
     expect(

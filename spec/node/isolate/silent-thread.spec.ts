@@ -103,7 +103,7 @@ describe("a node whose thread is silent", () => {
     expect(ms).toBeLessThanOrEqual(11_000);
     expect(member.isTerminated).toBe(true);
     expect(proposal.error).toMatchObject({ name: "ProposalIndeterminateError" });
-    expect(events.slice(-2).map(({ type }) => type)).toEqual(["FatalErrorRaised", "NodeStopped"]);
+    expect(events.slice(-3).map(({ type }) => type)).toEqual(["FatalErrorRaised", "CallsEnded", "NodeStopped"]);
     expect(node.metrics.value).toMatchObject({ runningState: "failed", leadership: null });
   });
 

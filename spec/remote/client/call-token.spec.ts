@@ -110,7 +110,7 @@ test("a token whose check takes 3 s leaves the client live, and others with thei
     await advance(1_000);
   }
   await run(slow);
-  expect([notes, world.state.notes]).toEqual([[], ["eve: late"]]);
+  expect([new Set(notes), world.state.notes]).toEqual([new Set(["CallsEnded"]), ["eve: late"]]);
 });
 
 test("its calls fail over from a silent member, and make the client stale while all are silent", async () => {

@@ -77,7 +77,9 @@ describe("the queries of a remote store", () => {
     const member = cluster.member(balancer.member).store;
     const leader = (await cluster.leader()).store;
     let endRead = (): void => undefined;
-    jest.spyOn(member, "read").mockImplementationOnce(() => new Promise((resolve) => (endRead = () => resolve([]))));
+    jest
+      .spyOn(member.served, "read")
+      .mockImplementationOnce(() => new Promise((resolve) => (endRead = () => resolve([]))));
     const early = store.query("count");
     await cluster.clock.settle();
     cluster.network.isolate(balancer.member);

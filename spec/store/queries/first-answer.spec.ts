@@ -15,7 +15,7 @@ describe("a member's follow", () => {
   it("waits while the member is too far behind for a read, and then answers", async () => {
     await using cluster = await open();
     const store = cluster.member("a");
-    const read = jest.spyOn(store, "read").mockRejectedValue(new OverloadedError("the state machine", Infinity));
+    const read = jest.spyOn(store.served, "read").mockRejectedValue(new OverloadedError("the state machine", Infinity));
     const { notes } = recorded(store.follow("count"));
     await cluster.advance(20_000);
     expect(notes).toEqual([]);
@@ -36,7 +36,7 @@ describe("a member's follow", () => {
 
   it("ends if the member will keep refusing", async () => {
     await using cluster = await open();
-    jest.spyOn(cluster.member("a"), "read").mockRejectedValue(new DivergedError("outvoted"));
+    jest.spyOn(cluster.member("a").served, "read").mockRejectedValue(new DivergedError("outvoted"));
     await expect(firstValueFrom(cluster.member("a").follow("count"))).rejects.toThrow(DivergedError);
   });
 });

@@ -1,6 +1,7 @@
-import { map, repeat, startWith, switchMap } from "rxjs";
+import { isDeepStrictEqual } from "node:util";
+import { audit, map, repeat, startWith, switchMap } from "rxjs";
 import { after, pause } from "../../../../lib/base/waits.js";
-import type { ReadOptions } from "../../../../lib/index.js";
+import { ofType, type RaftEvent, type ReadOptions } from "../../../../lib/index.js";
 import {
   type ConnectOptions,
   type Lock,
@@ -8,6 +9,7 @@ import {
   ProposalIndeterminateError,
   whileHolding,
 } from "../../../../lib/remote/client/index.js";
+import { CallLedger, reportedIn } from "../../../support/call-ledger.js";
 import { defined } from "../../../support/defined.js";
 import type { Client, Sight, World } from "./world.js";
 
@@ -91,6 +93,25 @@ export const ABILITIES: Readonly<Record<string, Ability>> = {
           for (const [note, allowed] of counts) expect(allowed).toContain(notes.filter((each) => each === note).length);
         },
       };
+    },
+  },
+  "the reports of calls": {
+    use({ store, world, every }) {
+      const { clock } = world.cluster;
+      const ledger = new CallLedger();
+      const events: RaftEvent[] = [];
+      store.events.subscribe((event) => events.push(event));
+      for (const method of ["dispatch", "query", "read"] as const) {
+        const call = store[method].bind(store) as (...args: unknown[]) => Promise<unknown>;
+        const noted = (...args: unknown[]) => ledger.note(method === "dispatch" ? "write" : "read", call(...args));
+        Object.assign(store, { [method]: noted }); // visitors make calls too
+      }
+      const differences: unknown[] = [];
+      // A report has all calls that have ended before it. Their callers have seen them by then.
+      const compare = () => isDeepStrictEqual(reportedIn(events), ledger.ended) || differences.push(clock.now());
+      store.events.pipe(ofType("CallsEnded"), audit(() => Promise.resolve())).subscribe(compare);
+      every(900, () => Promise.all([store.read(), store.dispatch({ tick: world.state.tick } as never)]));
+      return { check: () => expect([differences, reportedIn(events)["read done"]]).toEqual([[], expect.any(Number)]) };
     },
   },
   locks: {
