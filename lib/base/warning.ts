@@ -1,3 +1,4 @@
+import { textOf } from "./common-errors.js";
 import { printable } from "./printable.js";
 
 export type WarningCode = `RXRAFT_${string}`;
@@ -11,6 +12,16 @@ export type WarningText = string | readonly string[];
  * @param forEvents takes the place of a text that quotes the application's data, which events must not carry.
  */
 export type Warn = (code: WarningCode, text: WarningText, forEvents?: string) => void;
+
+/** Returns the function that takes the exceptions of some work that nobody waits for. It warns of the first. */
+export function warnOfFailure(warn: Warn, summary: string): (error: unknown) => void {
+  let isFirst = true;
+  return (error) => {
+    const details = (error instanceof Error ? error.stack : undefined) ?? textOf(error);
+    if (isFirst) warn("RXRAFT_BACKGROUND_FAILED", `${summary}: ${details}`.split("\n"), summary);
+    isFirst = false;
+  };
+}
 
 /** Only for a warning that belongs to no running node. */
 export function printWarning(code: WarningCode, text: WarningText): void {

@@ -119,6 +119,13 @@ export interface ApplicationEventBodies {
   OwnLocksChanged: { readonly locksHeld: number; readonly changes: readonly OwnLockChange[] };
   /** This store has lost a lock that it has not released, and now has `locksHeld`. */
   LockLost: { readonly name: string; readonly token: number; readonly reason: string; readonly locksHeld: number };
+  /** This remote store counts as gone. Comes once for each cause of a loss, however often the store tries again. */
+  PresenceLost: {
+    /** `silent`: its wills were not renewed in time, so they fire. `refused`: it could not dispatch `presence` again. */
+    readonly cause: "silent" | "refused";
+    /** The first 500 characters of the error. Null if the store has only learned afterwards that its wills have fired. */
+    readonly error: string | null;
+  };
   /** A run of a job of `whileLeader`, `whileHolding` or `onSchedule` has begun in this process. */
   JobStarted: JobRun;
   /** Follows each `JobStarted` once, unless the node, the remote store or the process ends first. */

@@ -78,6 +78,11 @@ export const APPLICATION_KINDS: { readonly [K in keyof ApplicationEventBodies]: 
       `${node} holds ${count(e.locksHeld, "lock")}: ${firstOf(e.changes, ({ name, change }) => `${quoted(name)} was ${change}`)}`,
   ],
   LockLost: ["warn", (e, node) => `${node} has lost the lock ${quoted(e.name)}: ${e.reason}`],
+  PresenceLost: [
+    "warn",
+    (e, node) =>
+      `${node} ${e.cause === "silent" ? "has not renewed its wills in time" : "can't dispatch its presence again"}, so it counts as gone${e.error === null ? "" : `: ${e.error}`}`,
+  ],
   JobStarted: ["debug", (e, node) => `${describeRun(e)} has started on ${node}`],
   JobEnded: [
     (e) => (e.outcome === "failed" ? "warn" : "debug"),

@@ -53,7 +53,14 @@ export type Rules<M, K extends keyof EventBodies> = {
 };
 
 export type OwnKind =
-  "CallsEnded" | "ConnectionChanged" | "OwnLocksChanged" | "LockLost" | "JobStarted" | "JobEnded" | "ErrorReported";
+  | "CallsEnded"
+  | "ConnectionChanged"
+  | "OwnLocksChanged"
+  | "LockLost"
+  | "PresenceLost"
+  | "JobStarted"
+  | "JobEnded"
+  | "ErrorReported";
 
 /** The fold of a node and that of a remote store share these rules. */
 export const OWN_RULES: Rules<OwnMetrics, OwnKind> = {
@@ -63,6 +70,7 @@ export const OWN_RULES: Rules<OwnMetrics, OwnKind> = {
   ConnectionChanged: (_, { connection }) => ({ connection }),
   OwnLocksChanged: (_, { locksHeld }) => ({ locksHeld }),
   LockLost: ({ locksLost }, { locksHeld }) => ({ locksHeld, locksLost: locksLost + 1 }),
+  PresenceLost: () => ({}),
   JobStarted: ({ jobsStarted }) => ({ jobsStarted: jobsStarted + 1 }),
   JobEnded: ({ jobsFinished, jobsFailed }, { outcome }) => ({
     jobsFinished: jobsFinished + Number(outcome === "finished"),

@@ -109,8 +109,9 @@ export interface RemoteStore<S = unknown, A = unknown, R = never, Q = UnknownQue
     ...rest: [...ArgumentOf<Q[Name]>, options?: ReadOptions & { readonly token?: string }]
   ): Promise<AnswerOf<Q[Name]>>;
   /**
-   * What this store says of itself: `CallsEnded`, `ConnectionChanged`, `OwnLocksChanged`, `LockLost`, `JobStarted`, `JobEnded` and
-   * `SubscriberFailed`. `nodeId` is its `name`, and `term` is 0. Hot; completes when the store stops.
+   * What this store says of itself: `CallsEnded`, `ConnectionChanged`, `OwnLocksChanged`, `LockLost`, `PresenceLost`,
+   * `JobStarted`, `JobEnded` and `SubscriberFailed`. `nodeId` is its `name`, and `term` is 0. Hot; completes when the
+   * store stops.
    */
   readonly events: Observable<RaftEvent>;
   /** The fold of `events`. */

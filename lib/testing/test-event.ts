@@ -272,6 +272,7 @@ export const EXAMPLES: { readonly [K in EventType]: Omit<BodyOf<K>, "type" | "te
   ConnectionChanged: { connection: "live", member: "a", reason: null },
   OwnLocksChanged: { locksHeld: 1, changes: [{ change: "granted", name: "outbox", token: 9, waitedMs: 4 }] },
   LockLost: { name: "outbox", token: 9, reason: "the cluster has ended its claim", locksHeld: 0 },
+  PresenceLost: { cause: "silent", error: null },
   JobStarted: { name: "report", slot: null, attempt: 1, token: 9 },
   JobEnded: { name: "report", slot: null, attempt: 1, token: 9, outcome: "finished", error: null, ms: 20 },
   ErrorReported: { source: "job", subject: "report", reason: null, error: "no disk", count: 1 },

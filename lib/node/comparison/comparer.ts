@@ -5,6 +5,7 @@ import { DivergedError, OverloadedError, StoppedError } from "../../base/errors.
 import type { Limits } from "../../base/limits.js";
 import { backoffMs, within } from "../../base/waits.js";
 import { digestOf } from "../../base/codec/digest.js";
+import { warnOfFailure } from "../../base/warning.js";
 import { type Versions } from "../../core/configuration.js";
 import type { LogIndex, NodeId } from "../../core/entry.js";
 import type { Comparison, Difference, EventBodies } from "../../core/events.js";
@@ -84,12 +85,13 @@ export class Comparer implements StateInspector {
 
   constructor(
     parts: Pick<Context, "resolved" | "clock" | "comparable" | "order" | "fail" | "problems">,
-    private readonly stream: Pick<EventStream, "fold" | "folds" | "failures">,
+    private readonly stream: Pick<EventStream, "fold" | "folds">,
     private readonly warnings: Warnings,
   ) {
-    const { fold, folds, failures } = stream;
+    const { fold, folds } = stream;
     const run = digestOf([parts.resolved.runId, parts.clock.wallTime()]).text;
-    this.context = { ...parts, run, fold, codec: new MessageCodec(), onError: failures.ofListener(), migrator: null };
+    const onError = warnOfFailure(warnings.warn, `${fold.current.nodeId} has failed to compare its state`);
+    this.context = { ...parts, run, fold, codec: new MessageCodec(), onError, migrator: null };
     this.sampler = new StateSampler(
       this.context,
       () => ({

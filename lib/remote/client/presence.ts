@@ -1,3 +1,4 @@
+import { textOf } from "../../base/errors.js";
 import { type Limits, limitsOf } from "../../base/limits.js";
 import { backoffMs, pause } from "../../base/waits.js";
 import type { LogIndex } from "../../core/entry.js";
@@ -44,7 +45,7 @@ export class Presence {
         // After a timeout, the action might take effect twice. So it has no time limit.
         await this.announce(limitsOf("dispatch", { signal }, Infinity, clock));
       } catch (error) {
-        if (failures === 0 && !signal.aborted) onLoss(error);
+        if (failures === 0 && !signal.aborted) onLoss("refused", textOf(error));
         await pause(backoffMs(FIRST_PRESENCE_PAUSE_MS, MAX_PRESENCE_PAUSE_MS, failures++), clock, signal);
       }
     }

@@ -1,6 +1,6 @@
 import { filter, firstValueFrom, type Observable, of } from "rxjs";
 import { Interruption, listen } from "../../base/call.js";
-import { AccessError, TransportError } from "../../base/errors.js";
+import { textOf } from "../../base/errors.js";
 import { judge } from "../../base/retry-rules.js";
 import type { Limits } from "../../base/limits.js";
 import type { CallSignal } from "../../base/ports.js";
@@ -9,9 +9,9 @@ import { type Confirmation, hedged } from "../../store/coordination/hedging.js";
 import type { Renewable } from "../../store/coordination/renewer.js";
 import { attemptMsOf, type Moment, momentOf, msSince } from "../../store/coordination/lock.js";
 import type { Locker } from "../../store/coordination/locker.js";
-import { diagnosisOf } from "../../store/coordination/retrying.js";
 import type { ClockAndRandom } from "../../store/coordination/clock-and-random.js";
 import type { LogIndex } from "../../core/entry.js";
+import type { EventBodies } from "../../core/events.js";
 import type { Identify, LinkAttempt, Links } from "./links.js";
 
 /** A session in the cluster. It belongs to one user. */
@@ -23,6 +23,8 @@ export interface SessionHandle {
   usedAt: Moment;
 }
 
+export type LossCause = EventBodies["PresenceLost"]["cause"];
+
 export interface WillsParts extends ClockAndRandom {
   readonly links: Links;
   readonly locker: Locker;
@@ -31,8 +33,8 @@ export interface WillsParts extends ClockAndRandom {
   readonly isLive: () => boolean;
   /** Called when `haveFiredAfter` may have changed. */
   readonly onAnswer: () => void;
-  /** Gets the reason why wills could not be renewed in time, once for each such loss. */
-  readonly onLoss: (error: unknown) => void;
+  /** Reports `PresenceLost`. */
+  readonly onLoss: (cause: LossCause, error: string | null) => void;
 }
 
 /** The wills of one session. The store's `Renewer` renews them until there are none. */
@@ -114,6 +116,7 @@ export class RemoteWills {
 
   #note({ answer: [hasWills, lapsedAt], sent }: Confirmation<WillStanding>): boolean {
     if (hasWills) this.handle.usedAt = sent;
+    if (this.#areConfirmed && lapsedAt > this.#lapsedAt) this.parts.onLoss("silent", null);
     this.#areConfirmed = hasWills || (this.#areConfirmed && this.#mayBeNew);
     this.#wasStale = false;
     this.#lapsedAt = Math.max(this.#lapsedAt, lapsedAt);
@@ -129,12 +132,7 @@ export class RemoteWills {
     // `connection` reports an outage. The wills may outlast it, because time without a leader doesn't count.
     if (this.#areConfirmed && (isRefusal || !this.#wasStale)) {
       this.#areConfirmed = false;
-      const message = `this client could not renew its wills, so it counts as gone: ${diagnosisOf(error)}`;
-      onLoss(
-        error instanceof AccessError
-          ? new AccessError(error.reason, message)
-          : new TransportError(message, { cause: error }),
-      );
+      onLoss("silent", textOf(error));
     }
     return isRefusal ? "nextPeriod" : "soon";
   }

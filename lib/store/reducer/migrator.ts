@@ -6,6 +6,7 @@ import type { Comparable } from "../../base/comparable.js";
 import { messageOf, RaftError } from "../../base/errors.js";
 import { type Limits, limitsOf } from "../../base/limits.js";
 import { encodeCommand } from "../../base/codec/index.js";
+import { warnOfFailure } from "../../base/warning.js";
 import type { Lead, Migrator, TrialFailure } from "../../node/comparison/context.js";
 import type { Delay, Verdict } from "../../node/comparison/messages.js";
 import type { Timer } from "../coordination/timer-table.js";
@@ -54,7 +55,7 @@ export class ReducerMigrator implements Migrator {
     private readonly host: Host,
     private readonly machine: ReducerMachine<unknown, unknown>,
   ) {
-    const { node, comparer, clock, failures, ended } = host;
+    const { node, comparer, clock, warn, ended } = host;
     this.gate = new Gate(clock, host.limits.maxPendingProposals);
     this.initialStateWriter = new InitialStateWriter({
       metrics: node.metrics,
@@ -62,7 +63,7 @@ export class ReducerMigrator implements Migrator {
       isRequired: this.newestMigration > 0,
       propose: (limits, isLeader) => this.proposeInitial(limits, isLeader),
       onChange: () => this.gate.review(),
-      onError: failures.ofListener(),
+      onError: warnOfFailure(warn, `${node.id} has failed to log \`initial\``),
     });
     const lifetime = machine.current.subscribe(({ index }) => index > 0 && this.noteState());
     lifetime.add(

@@ -3,6 +3,7 @@ import { createRaftNode, MemoryNetwork, MemoryStorage, withSessions } from "../.
 import { ManualClock } from "../../support/manual-clock.js";
 import { outcomeOf } from "../../support/memory-cluster.js";
 import { StoreCluster } from "../../support/store-cluster.js";
+import { catchWarnings } from "../../support/warnings.js";
 
 test("quick failures of a renewal don't let one silent attempt use up the lock", async () => {
   const cluster = await StoreCluster.started();
@@ -32,7 +33,7 @@ test("a waiter with a long TTL hears of its turn, although its member is cut off
 
 test("a codec that refuses the expiry of a session is reported once, and does not end the process", async () => {
   const clock = new ManualClock();
-  const errors: unknown[] = [];
+  using warnings = catchWarnings(/RXRAFT_BACKGROUND_FAILED/);
   const codec = msgpackCodec<never>();
   const machine = { apply: () => [], async *snapshot() {}, restore: () => Promise.resolve(), reset: () => undefined };
   const node = createRaftNode({
@@ -49,14 +50,14 @@ test("a codec that refuses the expiry of a session is reported once, and does no
         return codec.encode(command as never);
       },
     },
-    onUnhandledError: (error) => errors.push(error),
   });
   await node.start();
   await clock.advance(2_000);
   // With this codec, only an earlier release stamps the log, and so makes the leader end idle sessions.
   outcomeOf(node.propose({ type: "openSession", wallTime: clock.wallTime(), format: 2 }));
   await clock.advance(3_000);
-  expect(errors.map(String)).toEqual([expect.stringMatching(/commandCodec.*an unknown type/)]);
+  expect([...warnings]).toEqual([expect.stringMatching(/commandCodec.*an unknown type/)]);
+  expect(node.metrics.value.counters.subscriberErrors).toBe(0);
   outcomeOf(node.stop());
   await clock.advance(100);
 });

@@ -1,6 +1,6 @@
 import { CoordinationService } from "../../../lib/store/coordination/coordination-service.js";
 import { BehaviorSubject } from "rxjs";
-import { AccessError, ActionRefusedError } from "../../../lib/index.js";
+import { AccessError, ActionRefusedError, ofType } from "../../../lib/index.js";
 import { defined } from "../../support/defined.js";
 import { long } from "../../support/long.js";
 import type { Script } from "./support.js";
@@ -265,21 +265,40 @@ describe("`presence`", () => {
     await expect(connect({ presence: { refuse: "no" } })).rejects.toThrow(ActionRefusedError);
   });
 
-  test("goes to `onUnhandledError` if it is forbidden after a lapse", async () => {
+  test.each([
+    ["allowed", []],
+    ["forbidden", [{ type: "PresenceLost", cause: "refused", error: expect.stringMatching(/^AccessError/) }]],
+    [
+      "refused by the reducer",
+      [{ type: "PresenceLost", cause: "refused", error: "ActionRefusedError: the reducer refused the action: no" }],
+    ],
+  ])("reports a lapse once, and blames no listener, if it is then %s", async (outcome, refusals) => {
     const { cluster, connect } = await started();
-    const errors: unknown[] = [];
+    const presence: object = { ...HERE };
     let isAllowed = true;
-    const grant = { user: "ann", allow: () => isAllowed };
-    const { network } = await connect({
-      grant,
-      presence: HERE,
-      onUnhandledError: (error: unknown) => errors.push(error),
-    });
-    network.isUp = isAllowed = false;
+    const { store, network } = await connect({ grant: { user: "ann", allow: () => isAllowed }, presence });
+    const events: unknown[] = [];
+    store.events.pipe(ofType("PresenceLost", "SubscriberFailed")).subscribe((event) => events.push(event));
+    network.isUp = false;
+    isAllowed = outcome !== "forbidden";
+    if (outcome === "refused by the reducer") Object.assign(presence, { refuse: "no" });
     await cluster.clock.advance(12_000);
     network.isUp = true;
     await cluster.clock.advance(30_000);
-    expect(errors).toEqual([expect.any(AccessError)]);
+    expect(events).toMatchObject([{ type: "PresenceLost", cause: "silent", error: null }, ...refusals]);
+  });
+
+  test("reports no loss for an outage that its wills outlast, or for `stop()`", async () => {
+    const { cluster, connect } = await started();
+    const { store, network } = await connect({ presence: HERE });
+    const events: unknown[] = [];
+    store.events.pipe(ofType("PresenceLost")).subscribe((event) => events.push(event));
+    network.isUp = false;
+    await cluster.clock.advance(4_000);
+    network.isUp = true;
+    await cluster.clock.advance(12_000);
+    await cluster.run(store.stop());
+    expect(events).toEqual([]);
   });
 });
 

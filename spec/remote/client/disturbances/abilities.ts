@@ -109,7 +109,12 @@ export const ABILITIES: Readonly<Record<string, Ability>> = {
       const differences: unknown[] = [];
       // A report has all calls that have ended before it. Their callers have seen them by then.
       const compare = () => isDeepStrictEqual(reportedIn(events), ledger.ended) || differences.push(clock.now());
-      store.events.pipe(ofType("CallsEnded"), audit(() => Promise.resolve())).subscribe(compare);
+      store.events
+        .pipe(
+          ofType("CallsEnded"),
+          audit(() => Promise.resolve()),
+        )
+        .subscribe(compare);
       every(900, () => Promise.all([store.read(), store.dispatch({ tick: world.state.tick } as never)]));
       return { check: () => expect([differences, reportedIn(events)["read done"]]).toEqual([[], expect.any(Number)]) };
     },
@@ -166,12 +171,16 @@ export const ABILITIES: Readonly<Record<string, Ability>> = {
   },
   presence: {
     options: { presence: "here" },
-    use: ({ world }) => ({
-      check({ errors }) {
-        expect(world.state).toMatchObject({ online: [world.conditions.user], departures: 0 });
-        expect(errors.length).toBeLessThanOrEqual(1);
-      },
-    }),
+    use({ store, world }) {
+      let losses = 0;
+      store.events.pipe(ofType("PresenceLost")).subscribe(() => (losses += 1));
+      return {
+        check() {
+          expect(world.state).toMatchObject({ online: [world.conditions.user], departures: 0 });
+          expect(losses).toBeLessThanOrEqual(1);
+        },
+      };
+    },
   },
 };
 

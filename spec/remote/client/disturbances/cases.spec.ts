@@ -1,6 +1,12 @@
 /** What the table's rules don't say. `table.long.spec.ts` has all rows. */
 import { of, switchMap } from "rxjs";
-import { AccessError, OutdatedError, ProposalIndeterminateError } from "../../../../lib/index.js";
+import {
+  AccessError,
+  ofType,
+  OutdatedError,
+  ProposalIndeterminateError,
+  type RemoteStore,
+} from "../../../../lib/index.js";
 import { outcomeOf } from "../../../support/memory-cluster.js";
 import { recorded } from "../../../support/recorded.js";
 import { ROWS_BYTES, World } from "./world.js";
@@ -100,11 +106,10 @@ describe("after another user's login", () => {
   });
 
   test("presence ends, is reported once, and is never that of the new user", async () => {
-    const errors: unknown[] = [];
-    await world.connect({ presence: "here", onUnhandledError: (error) => errors.push(error) });
+    const errors = lossesOf((await world.connect({ presence: "here" })).store);
     world.conditions.user = "bob";
     await advance(30_000);
-    expect([world.state.online, errors]).toEqual([[], [expect.any(AccessError)]]);
+    expect([world.state.online, errors]).toEqual([[], [expect.stringMatching(/^AccessError/)]]);
   });
 
   test("stop() still fires the wills at once", async () => {
@@ -121,11 +126,10 @@ test.each([
   [403, false],
   [429, true],
 ])("presence that status %d has ended is reported once, and returns", async (status, state) => {
-  const errors: unknown[] = [];
-  await world.connect({ state, presence: "here", onUnhandledError: (error) => errors.push(error) });
+  const errors = lossesOf((await world.connect({ state, presence: "here" })).store);
   world.conditions.status = status;
   await advance(14_000);
-  expect([world.state.online, errors.map(String)]).toEqual([[], [expect.stringContaining(String(status))]]);
+  expect([world.state.online, errors]).toEqual([[], [expect.stringContaining(String(status))]]);
   world.conditions.status = null;
   await advance(3_500);
   expect([world.state.online, errors.length]).toEqual([["ann"], 1]);
@@ -164,3 +168,10 @@ describe("while a commit takes 2.5 s", () => {
     expect(types.filter((type) => type === "command")).toHaveLength(1);
   });
 });
+
+/** Collects the `error` of each `PresenceLost`. */
+function lossesOf({ events }: Pick<RemoteStore, "events">): (string | null)[] {
+  const errors: (string | null)[] = [];
+  events.pipe(ofType("PresenceLost")).subscribe(({ error }) => errors.push(error));
+  return errors;
+}

@@ -1,6 +1,6 @@
 import { openRemoteStore } from "../../../../lib/remote/client/remote-store.js";
 import { newSecret } from "../../../../lib/store/coordination/clock-and-random.js";
-import type { RemoteStore } from "../../../../lib/index.js";
+import type { RaftEvent, RemoteStore } from "../../../../lib/index.js";
 import { rightsOf } from "../../../../lib/remote/member/rights.js";
 import { must } from "../../../../lib/testing/invariants.js";
 import { Process, wait } from "../../../../lib/testing/simulation/process.js";
@@ -105,7 +105,10 @@ export class Users {
       ? [new SimulatedLink("balancer", { ...parts, member: () => this.#balance() })]
       : this.servers.map((server) => new SimulatedLink(server.id, { ...parts, member: () => server.member }));
     const settings = { clock: process, random, hasState: false, version: 0, requestTimeoutMs: PATIENT.timeoutMs };
-    const opening = openRemoteStore(links, { ...settings, presence: ["arrive"], onUnhandledError: fail });
+    const reporter = (event: RaftEvent): void => {
+      if (event.type === "PresenceLost" && event.error !== null) fail(new Error(event.error));
+    };
+    const opening = openRemoteStore(links, { ...settings, presence: ["arrive"], reporter, onUnhandledError: fail });
     return { page: (await this.world.finish(`${user} has connected`, opening)) as unknown as Page, process };
   }
 

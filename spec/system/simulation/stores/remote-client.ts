@@ -1,5 +1,5 @@
 import { BehaviorSubject } from "rxjs";
-import { AccessError, TimeoutError, TransportError } from "../../../../lib/base/errors.js";
+import { TimeoutError } from "../../../../lib/base/errors.js";
 import { isBarred } from "../../../../lib/events/verdict.js";
 import { openRemoteStore } from "../../../../lib/remote/client/remote-store.js";
 import { newSecret } from "../../../../lib/store/coordination/clock-and-random.js";
@@ -125,12 +125,8 @@ export class RemoteClient {
     const user = dice.pick(["", "", ...USERS] as const);
     const hasState = dice.chance(0.8);
     const random = (): number => dice.between([0, 1]);
-    const onUnhandledError = (error: unknown): void =>
-      error instanceof AccessError || error instanceof TransportError
-        ? cluster.note(`${name} reports the loss of its wills`)
-        : cluster.fail(error);
     const settings = {
-      onUnhandledError,
+      onUnhandledError: (error: unknown) => cluster.fail(error),
       clock: process,
       random,
       hasState,
