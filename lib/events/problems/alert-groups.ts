@@ -1,10 +1,13 @@
 /** Gathers the problems of one fault in one alert. */
 import type { Problem } from "../../core/problem.js";
 import type { Alert } from "./alerts.js";
-import { type Episode, keyOf, LOOP_ROUNDS } from "./episodes.js";
+import { type Episode, keyOf, LOOP_ROUNDS, SILENCING } from "./episodes.js";
 import { byUrgency, causeRankOf, ruleOf } from "./rules.js";
 
-/** The alert for a whole fault. `problem` is its likely cause, and the alert is resolved when that is over. */
+/**
+ * The alert for a whole fault. `problem` is its likely cause, or `clusterUnavailable` if that comes from members being
+ * down. The alert is resolved when `problem` is over.
+ */
 export interface GroupedAlert extends Alert {
   /** The same in a firing and in its resolution. No two alerts with the same key are open at once. */
   readonly key: string;
@@ -52,8 +55,10 @@ export class AlertGroups {
     // A problem that has not lasted may pass, as in a restart. So it leads only if it can be a cause of one that has.
     const cause = news
       .sort(byCause)
-      .find((each) => due.some((other) => other === each || mayCause(each.problem, other.problem)));
-    return [...resolved, this.open(cause as Episode, [...news, ...expected].sort(byCause))];
+      .find((each) => due.some((other) => other === each || mayCause(each.problem, other.problem))) as Episode;
+    // The name of one member that is down would make an outage look harmless.
+    const outage = SILENCING.includes(cause.problem.code) ? news.find(({ problem }) => isOutage(problem)) : undefined;
+    return [...resolved, this.open(outage ?? cause, [...news, ...expected].sort(byCause))];
   }
 
   private isNamed(episode: Episode): boolean {

@@ -2,7 +2,7 @@
 import type { Problem } from "../../core/problem.js";
 
 /** A member with one of these problems can't report its other problems. */
-const SILENCING = ["memberUnreachable", "memberHung", "nodeFailed"];
+export const SILENCING = ["memberUnreachable", "memberHung", "nodeFailed"];
 /** A gap undoes this share of its length. So a problem that has not fired is forgotten after twice `fireAfterMs`. */
 const GAP_WEIGHT = 0.5;
 /** A problem that keeps returning fires after this many times `fireAfterMs`. A quick supervisor leaves only short outages. */

@@ -120,6 +120,24 @@ test.each<[string, Record<number, string>, string[]]>([
     ["30 warning: ofLaterRelease b, callsFailing a", "80 warning: ofLaterRelease a"],
   ],
   [
+    "an outage leads if its members are down, although it is listed later, and one that stays down fires again",
+    {
+      0: "memberUnreachable b, memberUnreachable a",
+      10: "memberUnreachable b, memberUnreachable a, clusterUnavailable",
+      100: "memberUnreachable b",
+    },
+    [
+      "30 critical: clusterUnavailable cluster, memberUnreachable a, memberUnreachable b",
+      "160 resolved: clusterUnavailable cluster",
+      "160 warning: memberUnreachable b",
+    ],
+  ],
+  [
+    "also if they fail one after the other",
+    { 0: "nodeFailed a", 50: "nodeFailed a, nodeFailed b, clusterUnavailable" },
+    ["30 critical: nodeFailed a", "80 critical: clusterUnavailable cluster, nodeFailed b"],
+  ],
+  [
     "an outage stays quiet behind a critical cause of any subject",
     { 0: "noLeader a", 50: "noLeader a, clusterUnavailable" },
     ["30 critical: noLeader a"],
