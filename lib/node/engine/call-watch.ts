@@ -18,21 +18,26 @@ interface Work {
 
 /**
  * Lists `callStalled`, even before the node has started. It watches the rare calls of state machine, storage and transport
- * that have no time limit, with one timer for all. The frequent ones have `ApplyWatch` and `WriteWatch`.
+ * that have no time limit, with one timer for each clock. The frequent ones have `ApplyWatch` and `WriteWatch`.
  */
 export class CallWatch {
   /** The latest call that may change the state. */
   latestChange: MachineCall | null = null;
   private readonly pending = new Set<Work>();
   private readonly problems: ProblemList;
-  private cancelLook: (() => void) | null = null;
+  /** Cancels the next look of each clock. */
+  private readonly looks = new Map<Clock, () => void>();
   private isClosed = false;
 
-  /** @param report gives the event its term. */
+  /**
+   * @param report gives the event its term.
+   * @param clockOf returns the clock by which a method is timed.
+   */
   constructor(
     id: NodeId,
-    private readonly clock: Clock,
+    clock: Clock,
     private readonly report: (event: RaftEventBody) => void,
+    private readonly clockOf: (method: string) => Clock = () => clock,
   ) {
     this.problems = new ProblemList({ core: { id, term: 0 }, clock, loop: { report } }, "callStalled");
   }
@@ -47,7 +52,7 @@ export class CallWatch {
     };
     this.pending.add(work);
     result.then(end, end);
-    this.planLook();
+    this.planLook(this.clockOf(method));
     return result;
   }
 
@@ -68,26 +73,29 @@ export class CallWatch {
       }
       work.method = method;
     }
+    if (source !== null) this.planLook(this.clockOf(source));
     return this.during(method, consume(watched()), work);
   }
 
   close(): void {
     this.isClosed = true;
-    this.cancelLook?.();
+    for (const cancel of this.looks.values()) cancel();
   }
 
-  private planLook(): void {
-    if (this.isClosed) return;
-    this.cancelLook ??= this.clock.schedule(LOOK_MS, () => {
-      this.cancelLook = null;
-      if (this.pending.size > 0) this.planLook();
-      this.look();
+  private planLook(clock: Clock): void {
+    if (this.isClosed || this.looks.has(clock)) return;
+    const cancel = clock.schedule(LOOK_MS, () => {
+      this.looks.delete(clock);
+      if (this.pending.size > 0) this.planLook(clock);
+      this.look(clock);
     });
+    this.looks.set(clock, cancel);
   }
 
-  private look(): void {
+  private look(clock: Clock): void {
     for (const { method, waitedMs } of this.pending)
-      if (method !== null) waitedMs.set(method, (waitedMs.get(method) ?? 0) + LOOK_MS);
+      if (method !== null && this.clockOf(method) === clock)
+        waitedMs.set(method, (waitedMs.get(method) ?? 0) + LOOK_MS);
     const stalled = [...this.pending].flatMap(({ waitedMs }) => [...waitedMs]).find(([, ms]) => ms >= STALL_MS);
     for (const problem of this.problems.replace(stalled === undefined ? [] : [{ method: stalled[0] }]))
       this.report({ type: "WarningRaised", term: 0, code: "RXRAFT_CALL_STALLED", message: describeProblem(problem) });

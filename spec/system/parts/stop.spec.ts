@@ -126,6 +126,29 @@ describe("real work goes on while a test hurries the clock:", () => {
     expect(warnings).toHaveLength(1);
   });
 
+  test.each([
+    ["files", 0],
+    ["TCP", 0],
+    ["storage in memory", 1],
+  ])("a node whose virtual clock runs ahead while it opens its %s gives %i warnings", async (part, count) => {
+    using warnings = catchWarnings(/RXRAFT_CALL_STALLED/);
+    const [{ call, begin }, clock, path] = [held(), new VirtualClock(), temporaryDirectory()];
+    const storage = part === "files" ? new FileStorage({ path }) : new MemoryStorage();
+    const transport = new TcpTransport({ listen: "127.0.0.1:0" });
+    const [open, start] = [storage.open.bind(storage), transport.start.bind(transport)];
+    storage.open = (identity) => begin().then(() => open(identity));
+    transport.start = (...given) => begin().then(() => start(...given));
+    const { node } = create({ clock, peers: undefined, ...(part === "TCP" ? { transport } : { storage }) });
+    const started = node.start();
+    await eventually(() => call.hasBegun);
+    await clock.advance(700_000);
+    call.end();
+    await started;
+    await node.stop();
+    rmSync(path, { recursive: true });
+    expect(warnings).toHaveLength(count);
+  });
+
   test.each(["files", "TCP"])("a node on a virtual clock closes its %s without a warning", async (part) => {
     using warnings = catchWarnings(/RXRAFT_STILL_RUNNING/);
     const [{ call, begin }, clock, path] = [held(), new VirtualClock(), temporaryDirectory()];
