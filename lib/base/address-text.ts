@@ -88,7 +88,7 @@ export function parsePeers(text: string): Record<string, Peer> {
 }
 
 /** Parses a URL, or `port` or `host:port` with an optional path. The default host is that of the Raft address. */
-function parsePeerEndpoint(text: string, raftAddress: string): string {
+export function parsePeerEndpoint(text: string, raftAddress: string): string {
   const complete = /^\d+(\/|$)/.test(text) ? raftAddress.replace(/\d+$/, "") + text : text;
   const [, address, path] = /^([^/]*:\d+)(\/.*)$/.exec(complete) ?? [];
   return parseEndpoint(address === undefined ? complete : `http://${parseKnownAddress(address)}${path}`);

@@ -5,7 +5,7 @@ import type { NodeInfo } from "../core/configuration.js";
 import type { EventOf } from "../core/events.js";
 import { type ConfigurationReport, httpOf, type MembersReport } from "../ops/http/member-report.js";
 import { newcomers, type Nodes, peerOf, readdressed, withHttp } from "./add-peers.js";
-import { parseId, parseKnownAddress } from "./addresses.js";
+import { parseId, parseKnownAddress, parsePeerEndpoint } from "./addresses.js";
 import { type Cell, type ClientCommand, type ClientContext, print, table } from "./client-command.js";
 import { unknownAddress } from "./cluster-client.js";
 import { tailEvents } from "./event-tail.js";
@@ -126,8 +126,14 @@ async function addPeers(context: ClientContext): Promise<Addition> {
 }
 
 function withFlags(node: NodeInfo, { flags }: ClientContext): NodeInfo {
-  const { http = null, learner = false, priority } = flags;
+  const { learner = false, priority } = flags;
+  const http = httpFlagOf(flags, node.address) ?? null;
   return withHttp({ ...node, autoPromote: !learner, ...(priority === undefined ? {} : { priority }) }, http);
+}
+
+/** `--http` takes what `peers` takes after a node's Raft address, whose host is the default. */
+function httpFlagOf({ http }: ClientContext["flags"], raftAddress: string): string | undefined {
+  return http === undefined ? undefined : parsed((text) => parsePeerEndpoint(text, raftAddress), http);
 }
 
 function addedText(ids: readonly string[], staysLearner: boolean): string {
@@ -171,7 +177,7 @@ export const memberSetAddressCommand: ClientCommand = {
   examples: [["rxraft member set-address b 10.0.0.9:7101 --http 10.0.0.9:8101", ""]],
   run: async (context) => {
     const [id, address] = idAndAddress(context);
-    const { http } = context.flags;
+    const http = httpFlagOf(context.flags, address);
     const body = http === undefined ? { setAddress: { [id]: address } } : await moveNode(context, id, address, http);
     const isMoved = ({ members }: ConfigurationReport): boolean =>
       members.some((member) => member.id === id && member.address === address && member.http === (http ?? member.http));

@@ -3,7 +3,7 @@ import { TTL_MS } from "../store/coordination/claim.js";
 import { isEventType } from "../events/text.js";
 import { certificatesIn } from "../node/transport/tcp/tls.js";
 import { KV_LIMITS } from "./kv-service/kv-machine.js";
-import { endpointUrl, parseEndpoint, parseEndpoints, parseId, parseInteger } from "./addresses.js";
+import { endpointUrl, parseEndpoints, parseId, parseInteger } from "./addresses.js";
 import type { ClusterClient } from "./cluster-client.js";
 import type { ClientCredentials } from "./http-client.js";
 import { CliError, EXIT, shortMessageOf, type Style, type Terminal, type Tone } from "./terminal.js";
@@ -245,8 +245,7 @@ export const OPTIONS: Readonly<Record<keyof ClientFlags, OptionSpec>> = {
   http: {
     flags: "--http <address>",
     description:
-      "HTTP address of the node, as host:port or a URL; the configuration stores it, so that clients can find the node",
-    parse: parseEndpoint,
+      "HTTP address of the node, as port or host:port with an optional path, or as a URL; the configuration stores it, so that clients can find the node",
   },
   learner: {
     flags: "--learner",

@@ -248,7 +248,8 @@ export class ClusterClient {
         throw new UnsentError(error);
       });
     }
-    return http.send(method, url + path, call);
+    const reply = await http.send(method, url + path, call);
+    return isGiven ? reply : { ...reply, listedUrl: url };
   }
 
   /** Finds an endpoint that leads to a node: its own address, or else a given endpoint that is a load balancer. */
@@ -469,11 +470,15 @@ export function refusalError(reply: HttpReply): CliError {
   const { code, message, problems = [message] } = refusalOf(reply);
   const text = problems.map(printable).join("\n  ");
   if (reply.status === 401 || reply.status === 403) return accessError(reply.status, text);
-  if (code === "unreadable")
-    return new CliError(`${text}; check the port and the path in --endpoint or RXRAFT_ENDPOINT`);
+  if (code === "unreadable") return new CliError(`${text}; ${addressAdvice(reply)}`);
   if (reply.status === 400) return new CliError(text, EXIT.usage);
   if (code === "indeterminate") return new CliError(`${text}; check before you repeat it`, EXIT.indeterminate);
   return new CliError(text, reply.status === 503 || reply.status === 421 ? EXIT.unavailable : EXIT.failed);
+}
+
+function addressAdvice({ listedUrl }: HttpReply): string {
+  if (listedUrl === undefined) return "check the port and the path in --endpoint or RXRAFT_ENDPOINT";
+  return `check the port and the path of the member's URL ${printable(listedUrl)}, and correct them with \`rxraft member set-address\` and its --http`;
 }
 
 export function accessError(status: number, text: string): AccessError {

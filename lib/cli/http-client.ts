@@ -15,6 +15,8 @@ import { shortMessageOf } from "./terminal.js";
 const MAX_BODY_BYTES = 256 << 20;
 
 export interface HttpReply {
+  /** The member's URL, if the request went to one that the cluster has listed, and not to one that the user has given. */
+  readonly listedUrl?: string;
   readonly status: number;
   readonly headers: IncomingHttpHeaders;
   readonly body: Buffer;

@@ -255,6 +255,15 @@ describe("ClusterClient", () => {
     });
   });
 
+  it("blames a member's listed URL for a foreign answer, and not the endpoint", async () => {
+    const http = await serve([404, "nginx"]);
+    const client = fixture.client([await serve([200, { node: "a", effective: { members: [{ id: "b", http }] } }])]);
+    await expect(client.json(client.node("b", "GET", "/metrics.json"))).rejects.toMatchObject({
+      exitCode: 1,
+      message: `the answer has status 404 and does not come from rxraft; check the port and the path of the member's URL http://${http}, and correct them with \`rxraft member set-address\` and its --http`,
+    });
+  });
+
   it("recognises an answer that does not come from rxraft", async () => {
     const other = await serve([404, "nginx"]);
     await expect(
