@@ -3,7 +3,7 @@
  * its `now()` and its timers don't. So a jump costs no heartbeat and no renewal, and ends no lease. What waits for a time
  * of day asks for the calendar instead. With every other clock, these functions change nothing.
  */
-import type { Clock } from "./ports.js";
+import { type Clock, systemClock } from "./ports.js";
 
 /** The clock whose `now()` and timers count the jumps. No jump passes one of its timers. */
 export interface Calendar extends Clock {
@@ -22,6 +22,11 @@ export function canJump(clock: Clock): clock is Clock & { readonly testCalendar:
 
 export function calendarOf(clock: Clock): Clock {
   return canJump(clock) ? clock.testCalendar : clock;
+}
+
+/** The default clock of a job on the leader. Outside a test cluster, it has the global timers, whatever its node has. */
+export function jobClockOf(clock: Clock): Clock {
+  return canJump(clock) ? clock.testCalendar : systemClock;
 }
 
 export function jumpedMs(clock: Clock): number {

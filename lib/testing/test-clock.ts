@@ -29,7 +29,7 @@ export class TestClock implements Calendar {
     testCalendar: this,
     now: () => this.#steadyNow(),
     wallTime: () => this.wallTime(),
-    schedule: (delayMs, callback) => enqueue(this.#steadyTimers, this.#steadyNow(), delayMs, callback),
+    schedule: (delayMs, callback) => enqueue(this.#steadyTimers, this.#steadyNow() + Math.max(0, delayMs), callback),
     yield: (callback) => this.yield(callback),
   };
   jumpedMs = 0;
@@ -42,12 +42,14 @@ export class TestClock implements Calendar {
   readonly #sleepers = new Set<object>();
   #sleepersBefore = 0;
   readonly #holds = new Set<object>();
-  readonly #ticker = realTimers().setInterval(() => this.#runTimers(), TICK_MS);
+  readonly #ticker = realTimers().setInterval(() => this.#tick(), TICK_MS);
   #readAt = realNow();
   #steadyMs = 0;
   #pendingYields = 0;
+  /** Rejects the latest `nextRound`; null once that has settled. */
+  #failRound: ((error: unknown) => void) | null = null;
 
-  constructor(private readonly startTime = Date.now()) {}
+  constructor(readonly startTime = Date.now()) {}
 
   now(): number {
     return this.#steadyNow() + this.jumpedMs;
@@ -58,7 +60,11 @@ export class TestClock implements Calendar {
   }
 
   schedule(delayMs: number, callback: () => void): () => void {
-    const cancel = enqueue(this.#timers, this.now(), delayMs, () => {
+    return this.scheduleAt(this.now() + Math.max(0, delayMs), callback);
+  }
+
+  scheduleAt(dueAt: number, callback: () => void): () => void {
+    const cancel = enqueue(this.#timers, dueAt, () => {
       this.firedAt = this.now();
       this.#sleepersBefore = Math.max(this.#sleepersBefore, this.#sleepers.size);
       this.#sleepers.delete(cancel);
@@ -69,6 +75,11 @@ export class TestClock implements Calendar {
       this.#sleepers.delete(cancel);
       cancel();
     };
+  }
+
+  /** When the next timer of this clock, and not of `steady`, is due. */
+  get nextAt(): number {
+    return this.#timers.nextAt;
   }
 
   /** True if a timer has fired since the last jump, and no new one has taken its place. */
@@ -95,9 +106,12 @@ export class TestClock implements Calendar {
     return this.#pendingYields > 0;
   }
 
-  /** Resolves after one round of the event loop. */
+  /** Resolves after one round of the event loop. Rejects if a timer throws meanwhile, as `skip` would. */
   nextRound(): Promise<void> {
-    return new Promise((resolve) => void realTimers().setImmediate(resolve));
+    return new Promise<void>((resolve, reject) => {
+      this.#failRound = reject;
+      realTimers().setImmediate(resolve);
+    }).finally(() => (this.#failRound = null));
   }
 
   /** Moves both clocks to the next timer of either, but not beyond the time `limit`. */
@@ -129,6 +143,15 @@ export class TestClock implements Calendar {
     return this.#steadyMs;
   }
 
+  #tick(): void {
+    try {
+      this.#runTimers();
+    } catch (error) {
+      if (this.#failRound === null) throw error;
+      this.#failRound(error);
+    }
+  }
+
   #runTimers(): void {
     const now = this.#steadyNow();
     for (let at = this.#nextSteadyMs; at <= now; at = this.#nextSteadyMs)
@@ -137,6 +160,6 @@ export class TestClock implements Calendar {
 }
 
 /** Like a real timer, the callback keeps its async context. */
-function enqueue(queue: VirtualClock, now: number, delayMs: number, callback: () => void): () => void {
-  return queue.schedule(now + Math.max(0, delayMs) - queue.now(), bindContext(callback));
+function enqueue(queue: VirtualClock, dueAt: number, callback: () => void): () => void {
+  return queue.schedule(dueAt - queue.now(), bindContext(callback));
 }

@@ -8,12 +8,13 @@ import {
   of,
   type OperatorFunction,
   repeat,
+  type SchedulerLike,
   switchMap,
   tap,
   timer,
 } from "rxjs";
 import { MAX_TIMER_MS } from "../../base/call.js";
-import { checked, flag, whole } from "../../base/check.js";
+import { checked, flag, rule, whole } from "../../base/check.js";
 import { printWarning } from "../../base/warning.js";
 import type { Problem } from "../../core/problem.js";
 import { AlertGroups, type GroupedAlert } from "./alert-groups.js";
@@ -38,6 +39,8 @@ export interface AlertOptions {
   readonly resolveAfterMs?: number | undefined;
   /** Emit one `GroupedAlert` for each fault, instead of one alert for each problem. Default false. */
   readonly group?: boolean | undefined;
+  /** The source of time, such as the `scheduler` of a test cluster. Default: RxJS's `asyncScheduler`. */
+  readonly scheduler?: SchedulerLike | undefined;
 }
 
 /** What `toAlerts` reads of the metrics of a member, or of `watchCluster`. */
@@ -52,7 +55,6 @@ export interface AlertSource {
  * a restart is quiet, and a crash loop is not. Problems are told apart by `code` and `subject`.
  *
  * The problems of a member are not resolved while it is down. The alerts complete and fail with the metrics.
- * The time is that of RxJS, so marble tests and fake timers move it, but the clock of a test cluster doesn't.
  *
  * @throws {ConfigError} if an option is wrong.
  * @example
@@ -65,21 +67,27 @@ export function toAlerts(options: AlertOptions & { readonly group: true }): Oper
 export function toAlerts(options?: AlertOptions): OperatorFunction<AlertSource, Alert>;
 export function toAlerts(options: AlertOptions = {}): OperatorFunction<AlertSource, Alert> {
   const range = { min: 0, max: MAX_TIMER_MS };
-  const { fireAfterMs, resolveAfterMs, group } = checked(options, {
+  const { fireAfterMs, resolveAfterMs, group, scheduler } = checked(options, {
     fireAfterMs: whole(range, 30_000),
     resolveAfterMs: whole(range, 60_000),
     group: flag(false),
+    scheduler: rule<SchedulerLike>(
+      "an RxJS scheduler, such as the `scheduler` of a test cluster",
+      isScheduler,
+      asyncScheduler,
+    ),
   });
   return (metrics) =>
     defer(() => {
       const [episodes, groups] = [new Episodes(fireAfterMs, resolveAfterMs), new AlertGroups()];
       const alertsOf = (source: AlertSource): Alert[] => {
         const problems = source.problems?.map((problem) => withReason(problem, source)) ?? [];
-        const changed = episodes.update(problems, isComplete(source), asyncScheduler.now());
+        const changed = episodes.update(problems, isComplete(source), scheduler.now());
         if (group) return groups.update([...episodes.latest.values()]);
         return changed.map(({ stage, problem }) => ({ status: stage === "over" ? "resolved" : "firing", problem }));
       };
-      const delay = () => (episodes.nextMs === Infinity ? EMPTY : timer(Math.min(episodes.nextMs, MAX_TIMER_MS)));
+      const delay = () =>
+        episodes.nextMs === Infinity ? EMPTY : timer(Math.min(episodes.nextMs, MAX_TIMER_MS), scheduler);
       return metrics.pipe(
         tap(warnOfEvents()),
         distinctUntilChanged((a, b) => a.problems === b.problems && isComplete(a) === isComplete(b)),
@@ -88,6 +96,11 @@ export function toAlerts(options: AlertOptions = {}): OperatorFunction<AlertSour
         concatAll(), // outside `switchMap`, so that no alert is lost if a subscriber makes the metrics emit
       );
     });
+}
+
+/** A `Clock` has `now` and `schedule` too, but the arguments of its `schedule` are in another order. */
+function isScheduler(value: unknown): boolean {
+  return ["now", "schedule"].every((name) => name in Object(value)) && !("wallTime" in Object(value));
 }
 
 function warnOfEvents(): (source: AlertSource) => void {

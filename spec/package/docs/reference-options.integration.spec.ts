@@ -3,6 +3,7 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import ts from "typescript";
 import { checked } from "../../../lib/base/check.js";
+import { systemClock } from "../../../lib/base/ports.js";
 import { DEFAULT_CORE_OPTIONS } from "../../../lib/core/options.js";
 import { DEFAULT_LIMITS, DEFAULT_SNAPSHOT_POLICY } from "../../../lib/node/engine/options.js";
 import { DEFAULT_TCP_OPTIONS } from "../../../lib/node/transport/tcp/options.js";
@@ -118,7 +119,11 @@ describe("the page of options", () => {
 
   it("has the defaults of locks, jobs and schedules", () => {
     const { ttlMs, retryDelayMs, maxAttempts, handoverMs, catchUpMs } = checked({}, SCHEDULE_OPTIONS);
-    const { maxRetryDelayMs } = jobSettings("a job", checked({}, JOB_OPTIONS), { name: "", outbox: undefined });
+    const { maxRetryDelayMs } = jobSettings(
+      "a job",
+      { ...checked({}, JOB_OPTIONS), clock: systemClock },
+      { name: "", outbox: undefined },
+    );
     expect(["Locks", "Jobs", "Schedules"].map((heading) => options.defaults("option", heading))).toEqual([
       { ttlMs },
       { ttlMs, retryDelayMs, maxRetryDelayMs },
