@@ -119,11 +119,11 @@ export interface ApplicationEventBodies {
   OwnLocksChanged: { readonly locksHeld: number; readonly changes: readonly OwnLockChange[] };
   /** This store has lost a lock that it has not released, and now has `locksHeld`. */
   LockLost: { readonly name: string; readonly token: number; readonly reason: string; readonly locksHeld: number };
-  /** This remote store counts as gone. Comes once for each cause of a loss, however often the store tries again. */
+  /** This remote store counts as gone. Its retries don't repeat the event. */
   PresenceLost: {
     /** `silent`: its wills were not renewed in time, so they fire. `refused`: it could not dispatch `presence` again. */
     readonly cause: "silent" | "refused";
-    /** The first 500 characters of the error. Null if the store has only learned afterwards that its wills have fired. */
+    /** The first 500 characters of the error; null if the store has noticed the loss afterwards. */
     readonly error: string | null;
   };
   /** A run of a job of `whileLeader`, `whileHolding` or `onSchedule` has begun in this process. */
