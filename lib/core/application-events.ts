@@ -92,19 +92,15 @@ export interface ApplicationEventBodies {
 
   // — Any store, of itself —
   /**
-   * ⊞ `count` writes or reads that this process has made have ended in this way. Plain nodes report it too. Each call
-   * counts once, up to 250 ms after its end. Calls that a stop ends come before `NodeStopped`.
+   * ⊞ Calls that this process has made have ended, at most 250 ms ago. Those that a stop ends come before `NodeStopped`.
+   * `totalMs` adds up their waiting times. `times` groups the calls with similar times, and `ms` is the mean of a group.
+   * A limit with two significant digits, as in `ms <= 250`, never splits a group.
    */
   CallsEnded: {
-    readonly kind: CallKind;
+    readonly kind: "write" | "read";
     readonly outcome: CallOutcome;
     readonly count: number;
-    /** The sum of their waiting times, each from the call to its end. */
     readonly totalMs: number;
-    /**
-     * The calls in groups of similar waiting times, quickest first. `ms` is the mean of a group. Comparing it with a limit
-     * of two significant digits, as in `ms <= 250`, is right for every call of the group.
-     */
     readonly times: readonly { readonly ms: number; readonly count: number }[];
   };
   /** The store's `connection` has a new value, or a remote store has moved to another member. */
@@ -271,7 +267,7 @@ export interface StreamChange {
 /** Why a request was denied, as the `code` of its response. */
 export type Denial = "unauthorized" | "forbidden" | "host_not_allowed" | "cross_origin";
 
-export type CallKind = "write" | "read";
+export type CallKind = ApplicationEventBodies["CallsEnded"]["kind"];
 
 /**
  * - `done`: the write has taken effect, or the read has its answer.

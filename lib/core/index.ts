@@ -96,7 +96,6 @@ export type {
 
 // Types that the signatures above name
 export type {
-  CallKind,
   CallOutcome,
   JobRun,
   LockChange,

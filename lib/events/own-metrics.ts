@@ -1,4 +1,3 @@
-import type { CallKind, CallOutcome } from "../core/application-events.js";
 import type { EventBodies } from "../core/events.js";
 
 /** What a store, remote or not, knows of itself. The counters begin at 0 when it is opened. */
@@ -16,13 +15,22 @@ export interface OwnMetrics {
   /** The runs of this process's jobs that have failed. */
   readonly jobsFailed: number;
   /** This process's writes and reads that have ended (`CallsEnded`). */
-  readonly calls: Readonly<Record<CallKind, CallTotals>>;
+  readonly calls: { readonly write: CallTotals; readonly read: CallTotals };
 }
 
-/** The number of calls with each outcome, and their waiting times. */
-export interface CallTotals extends Readonly<Record<CallOutcome, number>> {
+/** The sums of `CallsEnded` for one kind of call. */
+export interface CallTotals {
+  /** The writes that have taken effect, or the reads that were answered. */
+  readonly done: number;
+  /** The calls that the application's rules have refused. */
+  readonly refused: number;
+  /** The other calls that have had no effect. */
+  readonly failed: number;
+  /** The writes that may or may not take effect. */
+  readonly unknown: number;
+  /** The sum of the waiting times of all these calls. */
   readonly totalMs: number;
-  /** For some limits from 1 to 10,000 ms: how many calls were done or refused within that time. */
+  /** For the limits 1, 5, 10, 25, 50, 100, 250, 500, 1000, 2500, 5000 and 10000 ms: how many calls were done or refused within that time. */
   readonly answeredWithinMs: Readonly<Record<number, number>>;
 }
 

@@ -37,7 +37,10 @@ const openSum = () =>
       if (by === 0) throw new Error("nothing to add");
       return sum + by;
     },
-    result: (_sum, by) => (by === 13 ? Symbol("no plain data") : by),
+    result: (_sum, by) => {
+      if (by === 13) throw new Error("no result");
+      return by;
+    },
     queries: {
       sum: ({ state }) => state,
       secret() {
@@ -50,33 +53,36 @@ const openSum = () =>
   });
 
 describe("CallsEnded", () => {
-  it.each(["member", "client"])("has the outcome of each call of a %s, and only that process reports it", async (kind) => {
-    await using cluster = await openSum();
-    const store = kind === "member" ? cluster.member("a") : await cluster.connect({ members: ["a"] });
-    const [own, others] = [eventsOf(store), cluster.members.filter((each) => each !== store).map(eventsOf)];
-    await store.dispatch(1);
-    await expect(store.dispatch(13)).rejects.toThrow(ResultLostError);
-    await expect(store.dispatch(0)).rejects.toThrow(ActionRefusedError);
-    await Promise.all([store.read(), store.query("sum"), store.query("sum", undefined, { consistency: "stale" })]);
-    await expect(store.query("secret")).rejects.toThrow(AccessError);
-    cluster.partition("a");
-    const lost = expect(store.dispatch(1, { timeoutMs: 2_000 })).rejects.toThrow(ProposalIndeterminateError);
-    const late = expect(store.read({ timeoutMs: 2_000 })).rejects.toThrow(TimeoutError);
-    await Promise.all([lost, late, cluster.advance(3_000)]);
-    expect(reportedIn(own)).toEqual({
-      "write done": 2,
-      "write refused": 1,
-      "write unknown": 1,
-      "read done": 3,
-      "read refused": 1,
-      "read failed": 1,
-    });
-    expect(store.metrics.value.application.calls).toMatchObject({
-      write: { done: 2, refused: 1, failed: 0, unknown: 1, answeredWithinMs: { 10_000: 3 } },
-      read: { done: 3, refused: 1, failed: 1, unknown: 0, answeredWithinMs: { 10_000: 4 } },
-    });
-    expect(others.flatMap(callsIn)).toEqual([]);
-  });
+  it.each(["member", "client"])(
+    "has the outcome of each call of a %s, and only that process reports it",
+    async (kind) => {
+      await using cluster = await openSum();
+      const store = kind === "member" ? cluster.member("a") : await cluster.connect({ members: ["a"] });
+      const [own, others] = [eventsOf(store), cluster.members.filter((each) => each !== store).map(eventsOf)];
+      await store.dispatch(1);
+      await expect(store.dispatch(13)).rejects.toThrow(ResultLostError);
+      await expect(store.dispatch(0)).rejects.toThrow(ActionRefusedError);
+      await Promise.all([store.read(), store.query("sum"), store.query("sum", undefined, { consistency: "stale" })]);
+      await expect(store.query("secret")).rejects.toThrow(AccessError);
+      cluster.partition("a");
+      const lost = expect(store.dispatch(1, { timeoutMs: 2_000 })).rejects.toThrow(ProposalIndeterminateError);
+      const late = expect(store.read({ timeoutMs: 2_000 })).rejects.toThrow(TimeoutError);
+      await Promise.all([lost, late, cluster.advance(3_000)]);
+      expect(reportedIn(own)).toEqual({
+        "write done": 2,
+        "write refused": 1,
+        "write unknown": 1,
+        "read done": 3,
+        "read refused": 1,
+        "read failed": 1,
+      });
+      expect(store.metrics.value.application.calls).toMatchObject({
+        write: { done: 2, refused: 1, failed: 0, unknown: 1, answeredWithinMs: { 10_000: 3 } },
+        read: { done: 3, refused: 1, failed: 1, unknown: 0, answeredWithinMs: { 10_000: 4 } },
+      });
+      expect(others.flatMap(callsIn)).toEqual([]);
+    },
+  );
 
   it("counts a query that throws as failed", async () => {
     await using cluster = await openSum();
@@ -127,7 +133,7 @@ describe("CallsEnded", () => {
 
   it.each([true, false])("reports the calls that a stop ends before NodeStopped, with isolate %s", async (isolate) => {
     const cluster = new ThreadedCluster({ isolate });
-    const [, { node }] = await cluster.start();
+    const [{ node }] = await cluster.start();
     const events = eventsOf(node);
     cluster.network.isolate(node.id);
     const write = expect(node.propose("x")).rejects.toThrow(ProposalIndeterminateError);
@@ -152,7 +158,14 @@ describe("CallsEnded", () => {
   });
 
   it("has times that give the mean, and the calls within any limit of two significant digits", () => {
-    const waits = fc.array(fc.oneof(fc.nat(3_000), fc.nat(400_000), fc.nat(100).map((n) => 10_000 * n)), { minLength: 1 });
+    const waits = fc.array(
+      fc.oneof(
+        fc.nat(3_000),
+        fc.nat(400_000),
+        fc.nat(100).map((n) => 10_000 * n),
+      ),
+      { minLength: 1 },
+    );
     const limit = fc.tuple(fc.integer({ min: 1, max: 99 }), fc.nat(4)).map(([digits, zeros]) => digits * 10 ** zeros);
     const property = fc.property(waits, limit, (waitsUs, limitUs) => {
       const clock = new VirtualClock();

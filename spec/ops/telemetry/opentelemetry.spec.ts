@@ -46,19 +46,20 @@ class Reader extends MetricReader {
   protected onForceFlush = () => Promise.resolve();
 }
 
-it("reports the application of a member, with a fraction for the fullness, and the own locks of a remote store", async () => {
+it("reports the application of a member, with a fraction for the fullness, and the own locks and calls of a remote store", async () => {
   const stores = await StoreCluster.started();
   const { store } = await stores.connect();
   const reader = new Reader();
   const meterProvider = new MeterProvider({ readers: [reader] });
   for (const each of [stores.member("a").store, store]) recordMetrics(each, { meterProvider });
-  await stores.run(store.lock("x"));
-  await stores.clock.advance(200);
+  await stores.run(Promise.all([store.lock("x"), store.dispatch("word")]));
+  await stores.clock.advance(250);
   const { metrics } = defined((await reader.collect()).resourceMetrics.scopeMetrics[0]);
   const valuesOf = (name: string) =>
     defined(metrics.find(({ descriptor }) => descriptor.name === name)).dataPoints.map(({ value }) => value);
   expect([valuesOf("rxraft.table.fullness"), valuesOf("rxraft.locks.held")]).toEqual([[0.0001], [0, 1]]);
   expect(valuesOf("rxraft.requests.denied")).toEqual([0, 0, 0, 0]);
+  expect(valuesOf("rxraft.calls.write.ended")).toEqual([0, 0, 0, 0, 1, 0, 0, 0]);
 });
 
 it("reports the age of a pipe's backlog, and 0 once the pipe is retired", async () => {

@@ -57,12 +57,12 @@ it("a stopped leader has no role, and says nothing of its peers or of the cluste
   expect(series().filter((line) => !/^rxraft_(role|\w+_leader).* 0$/.test(line))).toEqual([]);
 });
 
-it("refuses each label that would replace one of its own series, except `reason`", () => {
+it("refuses each label that would replace one of its own series, except `reason` and `outcome`", () => {
   const node = new FakeKvNode();
   node.set({ application: { ...NO_APPLICATION_METRICS, pipes: [pipeStatus("hook")] } });
   const text = metricsText(node)() + metricsText(leader.node)();
   const names = new Set(Array.from(text.matchAll(/[{,](\w+)="/g), ([, name]) => defined(name)));
-  expect([names.delete("reason"), names.has("severity")]).toEqual([true, true]);
+  expect([names.delete("reason"), names.delete("outcome"), names.has("severity")]).toEqual([true, true, true]);
   for (const name of names)
     expect(() => registerMetrics(leader.node, { registry, labels: { [name]: "x" } })).toThrow(ConfigError);
 });
@@ -235,7 +235,8 @@ describe("the numbers of the application", () => {
     registerMetrics(store, { registry });
     whileHolding(store, "outbox", () => Promise.reject(new Error("no")), { onError: () => undefined });
     await stores.clock.advance(4_000);
-    expect(await values(store.metrics.value.nodeId)).toEqual({
+    const series = Object.entries(await values(store.metrics.value.nodeId));
+    expect(Object.fromEntries(series.filter(([name]) => !name.startsWith("calls_")))).toEqual({
       subscriber_errors_total: 0,
       store_live: 1,
       locks_held: 1,
@@ -247,6 +248,24 @@ describe("the numbers of the application", () => {
     expect(() => registerMetrics(store, { registry })).toThrow("give other `labels`");
     await stores.run(store.stop());
     registerMetrics(store, { registry });
+  });
+
+  it.each(["member", "client"])("show the calls of a %s, also those before it was registered", async (kind) => {
+    const stores = await StoreCluster.started({}, { hasSlowDisks: true });
+    const { store } = kind === "member" ? stores.member("a") : await stores.connect();
+    await stores.run(Promise.all([store.dispatch("one"), store.dispatch("two"), store.read()]));
+    await expect(store.dispatch("three", { timeoutMs: 0 })).rejects.toThrow(ConfigError);
+    await stores.clock.advance(250);
+    registerMetrics(store, { registry });
+    expect(await values(store.metrics.value.nodeId)).toMatchObject({
+      'calls_write_ended_total,outcome="done"': 2,
+      'calls_write_ended_total,outcome="failed"': 1,
+      'calls_write_ended_total,outcome="unknown"': 0,
+      'calls_write_answered_total,within_seconds="0.001"': 0,
+      'calls_write_answered_total,within_seconds="10"': 2,
+      'calls_read_ended_total,outcome="done"': 1,
+      calls_write_wait_seconds_total: store.metrics.value.application.calls.write.totalMs / 1000,
+    });
   });
 
   it("show each pipe until it is retired, and no backlog of one that waits", async () => {

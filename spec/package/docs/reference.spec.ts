@@ -54,8 +54,9 @@ describe("the reference of metrics.value", () => {
 
   it("has every field, or leaves its type to the reference of events", () => {
     const { application, ...metrics } = initialMetrics();
+    const calls = { ...application.calls.write, answeredWithinMs: {} };
     const listed = [...page.matchAll(/^- `(\w+)/gm)].map(([, name]) => name);
-    const missing = namesIn({ ...metrics, ...application, requestsDenied: {} }).filter(
+    const missing = namesIn({ ...metrics, ...application, requestsDenied: {}, calls }).filter(
       (name) => !listed.includes(name),
     );
     const ofLogIdConfigurationAndVersions = [

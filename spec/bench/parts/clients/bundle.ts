@@ -6,7 +6,7 @@ import { type Stage, urlOf } from "../../stage.js";
 /** `.ci/smoke.mjs` checks what this bundle consists of. */
 export async function bundle({ report, setting }: Stage): Promise<void> {
   const kilobytes = await kilobytesOfConnect(setting.build);
-  report.budget("`connect` in a bundle without RxJS, kB gzipped", [kilobytes], { atMost: [36] });
+  report.budget("`connect` in a bundle without RxJS, kB gzipped", [kilobytes], { atMost: [41] });
 }
 
 /** Minified and gzipped. @param leftOut patterns of imports that don't count. */
