@@ -47,23 +47,26 @@ export class CallCounter {
 
   /** @param call must reject, not throw. */
   count<T>(kind: CallKind, call: () => Promise<T>): Promise<T> {
-    return new Promise((resolve, reject) => {
-      const caller = this.begin<T>(kind, resolve, reject);
-      call().then(
-        (value) => caller.resolve(value),
-        (error: unknown) => caller.reject(error),
-      );
-    });
+    if (this.drained !== null) return call();
+    const startedAt = this.begin();
+    return call().then(
+      (value) => {
+        this.end(kind, "done", startedAt);
+        return value;
+      },
+      (error: unknown) => {
+        this.end(kind, outcomeOf(error), startedAt);
+        throw error;
+      },
+    );
   }
 
   /** Like `count`, for `propose` and `dispatch`, which a second promise would slow down. Settle the caller only once. */
-  begin<T>(kind: CallKind, resolve: Caller<T>["resolve"], reject: Caller<T>["reject"]): Caller<T> {
-    if (this.drained !== null) return { resolve, reject };
-    this.pending += 1;
-    return new CountedCaller(this, kind, this.clock.now(), resolve, reject);
+  writer<T>(resolve: Caller<T>["resolve"], reject: Caller<T>["reject"]): Caller<T> {
+    return this.drained === null ? new CountedWriter(this, this.begin(), resolve, reject) : { resolve, reject };
   }
 
-  /** Only a `CountedCaller` calls this. It runs no listener, so it is safe in the middle of a turn. */
+  /** Only this file calls it. It runs no listener, so it is safe in the middle of a turn. */
   end(kind: CallKind, outcome: CallOutcome, startedAt: number): void {
     const us = Math.round(1000 * (this.clock.now() - startedAt));
     const groups = (this.ended[kind][outcome] ??= new Map());
@@ -98,6 +101,11 @@ export class CallCounter {
     return pause(CLOSE_MS, this.clock, this.drained ?? undefined);
   }
 
+  private begin(): number {
+    this.pending += 1;
+    return this.clock.now();
+  }
+
   private scheduleReport(): () => void {
     const report = (): void => {
       this.cancelTimer = null;
@@ -107,22 +115,21 @@ export class CallCounter {
   }
 }
 
-class CountedCaller<T> implements Caller<T> {
+class CountedWriter<T> implements Caller<T> {
   constructor(
     private readonly counter: CallCounter,
-    private readonly kind: CallKind,
     private readonly startedAt: number,
     private readonly resolvePromise: Caller<T>["resolve"],
     private readonly rejectPromise: Caller<T>["reject"],
   ) {}
 
   resolve(value: T): void {
-    this.counter.end(this.kind, "done", this.startedAt);
+    this.counter.end("write", "done", this.startedAt);
     this.resolvePromise(value);
   }
 
   reject(error: unknown): void {
-    this.counter.end(this.kind, outcomeOf(error), this.startedAt);
+    this.counter.end("write", outcomeOf(error), this.startedAt);
     this.rejectPromise(error);
   }
 }

@@ -132,12 +132,13 @@ describe("CallsEnded", () => {
   });
 
   it.each([true, false])("reports the calls that a stop ends before NodeStopped, with isolate %s", async (isolate) => {
-    const cluster = new ThreadedCluster({ isolate });
+    const stateMachine = () => Object.assign(new ListMachine(), { query: () => new Promise<never>(() => undefined) });
+    const cluster = new ThreadedCluster({ isolate, settings: () => ({ stateMachine: stateMachine() }) });
     const [{ node }] = await cluster.start();
     const events = eventsOf(node);
     cluster.network.isolate(node.id);
     const write = expect(node.propose("x")).rejects.toThrow(ProposalIndeterminateError);
-    const read = expect(node.read("")).rejects.toThrow(StoppedError);
+    const read = expect(node.read("", { consistency: "stale" })).rejects.toThrow(StoppedError);
     await cluster.clock.advance(1);
     await cluster.result(node.stop());
     expect(events.at(-1)).toMatchObject({ type: "NodeStopped", seq: node.metrics.value.seq });

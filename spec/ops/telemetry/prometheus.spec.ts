@@ -251,7 +251,8 @@ describe("the numbers of the application", () => {
   });
 
   it.each(["member", "client"])("show the calls of a %s, also those before it was registered", async (kind) => {
-    const stores = await StoreCluster.started({}, { hasSlowDisks: true });
+    const stores = await StoreCluster.started();
+    stores.network.setFaults({ delayMs: [2, 2] });
     const { store } = kind === "member" ? stores.member("a") : await stores.connect();
     await stores.run(Promise.all([store.dispatch("one"), store.dispatch("two"), store.read()]));
     await expect(store.dispatch("three", { timeoutMs: 0 })).rejects.toThrow(ConfigError);
