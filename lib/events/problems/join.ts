@@ -27,8 +27,11 @@ export function joinProblems(
   { members = [], down = downNow(answers, silent), silences = new Map() }: Knowledge = {},
 ): Problem[] {
   const [leader] = answers.filter(({ role }) => role === "leader").sort((a, b) => b.term - a.term);
+  const running = new Map(answers.filter((each) => !hasEnded(each)).map((each) => [each.nodeId, each]));
   const reported = answers.flatMap((each) =>
-    credibleProblems(each, leader).map((problem) => withReason(problem, each)),
+    credibleProblems(each, leader).map((problem) =>
+      withRightStep(withReason(problem, each), each, running.get(problem.subject), silences.get(problem.subject)),
+    ),
   );
   const stopped = answers
     .filter(({ runningState, isRemoved }) => runningState === "stopped" && !isRemoved)
@@ -37,9 +40,7 @@ export function joinProblems(
   const all = [
     ...(isListed(reported, "twoClusters") ? [] : unnoticedSplit(answers.filter((each) => !hasEnded(each)))),
     ...stopped.map((id) => missing(id, `${id} is stopped.`)),
-    ...reported
-      .sort((a, b) => (a.sinceTime || Number.MAX_VALUE) - (b.sinceTime || Number.MAX_VALUE))
-      .map((problem) => withRightStep(problem, answers, silences.get(problem.subject))),
+    ...reported.sort((a, b) => (a.sinceTime || Number.MAX_VALUE) - (b.sinceTime || Number.MAX_VALUE)),
     ...silent
       .filter((id) => !answers.some(({ foreignPeers }) => foreignPeers?.includes(id)))
       .filter((id) => !reported.some(({ code, subject }) => code === "memberHung" && subject === id))

@@ -3,10 +3,11 @@ import { printable } from "../../base/printable.js";
 import { type NodeId, ofNode } from "../../core/entry.js";
 import type { Problem } from "../../core/problem.js";
 import type { RaftMetrics } from "../metrics.js";
-import { hasEnded } from "./fold.js";
 import { problemOf } from "./rules.js";
 
 const MAX_REASON_CHARACTERS = 400;
+/** The metrics have a reason only as text, often that of OpenSSL. Whole words keep a host such as `tls-1` out. */
+const FAILED_HANDSHAKE = /(^|[ :])(secret|certificates?|TLS|SSL)([ ,;:]|$)/;
 
 /** Why a member could not be asked. */
 export interface Silence {
@@ -39,19 +40,22 @@ export function withReason(problem: Problem, metrics: object): Problem {
   return typeof reason !== "string" ? problem : { ...problem, message: because(problem.message, reason) };
 }
 
-/** Nobody needs to start a member that answers. After its restart, only it knows why its connections fail. */
-export function withRightStep(problem: Problem, answers: readonly RaftMetrics[], silence?: Silence): Problem {
+/**
+ * Nobody needs to start a member that answers, so the step is then about its link to `reporter`, which has listed the
+ * problem. `own` is that member's answer: after its restart, only it knows why the link fails.
+ */
+export function withRightStep(problem: Problem, reporter: RaftMetrics, own?: RaftMetrics, silence?: Silence): Problem {
   const { code, subject: id } = problem;
   if (code !== "memberUnreachable") return problem;
-  const step = `Check the secret or certificate of ${id}, its Raft address and the network.`;
-  const own = answers.find((each) => each.nodeId === id && !hasEnded(each));
-  if (own !== undefined) {
-    const [peer, reason] = Object.entries(own.unreachable)[0] ?? [];
-    return {
-      ...problem,
-      nextStep: `${because(peer ? `${id} runs, but can't reach ${peer}` : `${id} runs`, reason)} ${step}`,
-    };
-  }
+  const ownReason = ofNode(own?.unreachable, reporter.nodeId);
+  const ends = `${reporter.nodeId} and ${id}`;
+  const step = [ownReason, ofNode(reporter.unreachable, id)].some((reason) => FAILED_HANDSHAKE.test(reason ?? ""))
+    ? `Check the secrets or certificates of ${ends}.`
+    : `Check the network between ${ends}, and the Raft address of ${id}.`;
+  if (ownReason !== undefined)
+    return { ...problem, nextStep: `${because(`${id} runs, but can't reach ${reporter.nodeId}`, ownReason)} ${step}` };
+  // A watcher keeps the last answer of a paused member for some seconds.
+  if (own !== undefined) return { ...problem, nextStep: `Check that ${id} is not paused. ${step}` };
   if (silence === undefined) return problem;
   const asked = unanswered(id, silence);
   const nextStep = silence.isMisconfigured ? `Check that ${id} runs. ${step}` : asked.nextStep;

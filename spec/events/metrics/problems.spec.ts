@@ -99,7 +99,7 @@ describe("the problems of a cluster", () => {
     const stepOf = (...args: Parameters<typeof joinProblems>) => joinProblems(...args)[0]?.nextStep;
     const silences = new Map([["c", { reason: "it has refused the token", isMisconfigured: true }]]);
     expect(stepOf([leader, refused], [])).toMatch(/^c runs, but can't reach a: give all nodes the same secret\. Check/);
-    expect(stepOf([leader, metricsOf("c")], [])).toMatch(/^c runs\. Check/);
+    expect(stepOf([leader, metricsOf("c")], [])).toMatch(/^Check that c is not paused\./);
     expect(stepOf([leader], ["c"], { silences })).toMatch(/^Check that c runs/);
     expect(joinProblems([leader], ["c"], { silences: new Map([["c", { reason: "ECONNREFUSED" }]]) })).toMatchObject([
       {
@@ -108,6 +108,39 @@ describe("the problems of a cluster", () => {
       },
     ]);
     expect(stepOf([leader], ["c"])).toMatch(/^Start c/);
+  });
+
+  describe("advise on the link between b and c, which both miss d too", () => {
+    const NETWORK = "Check the network between b and c, and the Raft address of c.";
+    const down = body("PeerUnreachable", { peer: "d", error: "the certificate is not accepted" });
+    const stepAfter = (ofB: string, ofC?: string) => {
+      const b = metricsOf("b", down, body("PeerUnreachable", { peer: "c", error: ofB }));
+      const c = metricsOf("c", down, ...(ofC ? [body("PeerUnreachable", { peer: "b", error: ofC })] : []));
+      return joinProblems([b, c], []).find(({ subject }) => subject === "c")?.nextStep;
+    };
+
+    it.each([
+      "link cut",
+      "the peer has stopped answering",
+      "no greeting within 5000 ms",
+      "connect ECONNREFUSED 127.0.0.1:7101",
+      "getaddrinfo ENOTFOUND secret-store",
+    ])("without credentials after %j", (reason) => {
+      expect(stepAfter(reason, reason)).toBe(`c runs, but can't reach b: ${reason}. ${NETWORK}`);
+      expect(stepAfter(reason)).toBe(`Check that c is not paused. ${NETWORK}`);
+    });
+
+    it.each([
+      "the other side has another secret; give all nodes the same secret",
+      "the peer uses certificates instead of a secret",
+      "certificate has expired",
+      "unable to verify the first certificate",
+      "refused by the peer: a connection without TLS; this node requires TLS",
+      "error:0A000418:SSL routines:ssl3_read_bytes:tlsv1 alert unknown ca",
+    ])("with credentials if either has met %j", (reason) => {
+      for (const step of [stepAfter(reason), stepAfter("closed by the peer", reason)])
+        expect(step).toMatch(/ Check the secrets or certificates of b and c\.$/);
+    });
   });
 
   it("have a member that doesn't answer", () => {
