@@ -7,6 +7,7 @@ import {
   MemoryDisk,
   type MemoryNetwork,
   MemoryStorage,
+  type MemoryTransport,
   msgpackCodec,
   type NodeId,
   type ObservedTurn,
@@ -128,6 +129,7 @@ export class Server {
     const seed = this.environment.nextSeed();
     const isAlive = (): boolean => this.#isUp && this.node === node;
     const stateMachine = replicatedMachine(setKey, []);
+    const transport = network.transport();
     const node: PlaygroundNode = createRaftNode({
       id,
       seed,
@@ -135,7 +137,7 @@ export class Server {
       ...(founders.includes(id) && { peers: Object.fromEntries(founders.map((each) => [each, `memory:${each}`])) }),
       // The stories follow the paper, in which a restart forgets the commit index.
       storage: Object.assign(new MemoryStorage(this.#disk), { saveCommit: () => undefined }),
-      transport: network.transport(),
+      transport,
       clock: whileAlive(clock, isAlive),
       stateMachine,
       electionTimeoutMinMs: MAX_TIMEOUT_MS / 2,
@@ -161,7 +163,10 @@ export class Server {
       },
       error: fail,
     });
-    node.start().catch(fail);
+    node
+      .start()
+      .then(() => reportMissingPeers(transport))
+      .catch(fail);
     return node;
   }
 
@@ -193,6 +198,11 @@ export class Server {
     this.#log = { version, entries: views };
     return views;
   }
+}
+
+/** The memory network reports only changes. TCP also reports the peers that it can't reach from the start. */
+function reportMissingPeers(transport: MemoryTransport): void {
+  for (const [peer, { up }] of transport.routes) if (!up) transport.connectionChanged({ peer, up, error: "no answer" });
 }
 
 /** Keeps only the newest keys, so that the state stays small. */

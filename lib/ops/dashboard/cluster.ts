@@ -12,8 +12,8 @@ import { plainError } from "./words.js";
 
 /**
  * - `waiting`: the node has no data, and waits to found or join a cluster.
- * - `outOfTouch`: the node seems alive, but either most peers can't reach it, or it still acts as leader although a
- *   later term has a leader. A paused process and a broken network both look like this.
+ * - `outOfTouch`: the node seems alive, but either it is cut off from most peers and from the majority, or it still
+ *   acts as leader although a later term has a leader. A paused process and a broken network both look like this.
  */
 export type Status =
   "leader" | "follower" | "candidate" | "learner" | "waiting" | "removed" | "outOfTouch" | "down" | "unknown";
@@ -166,13 +166,19 @@ function nextView(
   const isMember = (id: NodeId): boolean => members.includes(id) && !removed.has(id);
   const memberReports = reports.filter(({ nodeId }) => isMember(nodeId));
   const term = claim?.term ?? before.term;
+  // A member that reaches a majority, if possible the leader, outweighs complaints about itself and those it reaches.
+  const reaches = (a: NodeId, b: NodeId): boolean =>
+    a === b || ((witnesses.has(a) || witnesses.has(b)) && !isCut(a, b, witnesses));
+  const hubs = claimed === null ? configuration.voters : [claimed, ...configuration.voters];
+  const hub = hubs.find((id) => spareVoters(configuration, (voter) => reaches(id, voter)) >= 0);
   const nodes = new Map<NodeId, NodeView>();
   for (const id of [...ids].slice(0, MAX_NODES).sort()) {
     const own = witnesses.get(id);
     const isLost = own === undefined && links.get(id) === "Disconnected";
+    const accusers = id === hub || (hub !== undefined && witnesses.has(hub) && reaches(hub, id)) ? [] : memberReports;
     // If no member is a witness at this moment, assume that an absent node is still absent.
     const absence =
-      absenceOf(id, metrics.get(id), own !== undefined, memberReports, lostInPause) ??
+      absenceOf(id, metrics.get(id), own !== undefined, accusers, lostInPause) ??
       (memberReports.length === 0 ? (before.nodes.get(id)?.absence ?? null) : null);
     let status: Status = "unknown";
     if (own !== undefined && !isMember(id) && own.role !== "leader" && statusOf(own) !== "waiting") status = "removed";
@@ -238,6 +244,16 @@ function absenceOf(
   const hasDoubter = errors.length < reports.length;
   if (hasDoubter && awake.every(({ unreachable }) => ofNode(unreachable, id) === undefined)) return null;
   return `unreachable (${plainError(error)})`;
+}
+
+/**
+ * True if one of the two reports that it can't reach the other. That doesn't count while it follows the other, who is a
+ * witness: messages then use the connection that the leader has opened.
+ */
+export function isCut(a: NodeId, b: NodeId, witnesses: ReadonlyMap<NodeId, RaftMetrics>): boolean {
+  const hasLost = (own: RaftMetrics | undefined, peer: NodeId): boolean =>
+    ofNode(own?.unreachable, peer) !== undefined && !(own?.leaderId === peer && witnesses.has(peer));
+  return hasLost(witnesses.get(a), b) || hasLost(witnesses.get(b), a);
 }
 
 export type Tone = "good" | "info" | "warn" | "error";

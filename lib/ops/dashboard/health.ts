@@ -6,7 +6,7 @@ import { joinProblems } from "../../events/problems/join.js";
 import { ruleOf } from "../../events/problems/rules.js";
 import { count, list } from "../../events/words.js";
 import type { NodeId, RaftMetrics } from "../../index.js";
-import { type ClusterView, hasWitness, type NodeView, spareVoters, type Status, type Tone } from "./cluster.js";
+import { type ClusterView, hasWitness, isCut, type NodeView, spareVoters, type Status, type Tone } from "./cluster.js";
 import { named, withNames } from "./words.js";
 
 export interface Health {
@@ -59,27 +59,45 @@ function withoutCluster(cluster: ClusterView, metrics: Metrics): Summary | null 
 }
 
 function ofCluster(cluster: ClusterView, metrics: Metrics, problems: readonly Problem[]): Summary {
-  const { nodes, leader, configuration } = cluster;
-  const isThere = (id: NodeId): boolean =>
-    (nodes.get(id)?.absence ?? null) === null && ofNode(metrics.get(leader ?? "")?.unreachable, id) === undefined;
-  const lostVote = (id: NodeId): Problem | undefined =>
-    problems.find((problem) => problem.subject === id && costsVote(problem, metrics.get(id)));
-  const spare = spareVoters(configuration, (id) => isThere(id) && lostVote(id) === undefined);
-  const [worst] = problems;
+  const { nodes, configuration } = cluster;
   // Leaders and majorities mean nothing across two clusters.
   const split = problems.find(({ code }) => code === "twoClusters");
   if (split !== undefined) return ["error", titleOf(split), withNames(split.message, [...nodes.keys()])];
-  if (spare < 0) {
-    const cause = configuration.voters
-      .filter(isThere)
-      .map(lostVote)
-      .find((each) => each?.severity === "critical");
-    if (cause) return ["error", `${titleOf(cause)}: writes have stopped`, "Too few voters can store them."];
-    if (spareVoters(configuration, (id) => mayRunUnseen(nodes.get(id))) >= 0)
-      return ["error", "No majority in reach", "The missing nodes are either down or cut off by the network."];
-    return ["error", "No majority: writes have stopped", `The cluster needs ${count(-spare, "more voter")} to go on.`];
+  const witnesses = new Map([...metrics].filter(([id]) => nodes.get(id)?.isWitness));
+  const isUp = (id: NodeId): boolean => witnesses.has(id) || (nodes.get(id)?.absence ?? null) === null;
+  const lostVote = (id: NodeId): Problem | undefined =>
+    problems.find((problem) => problem.subject === id && costsVote(problem, metrics.get(id)));
+  const spareAmong = (isReached: (id: NodeId) => boolean): number =>
+    spareVoters(configuration, (id) => isUp(id) && lostVote(id) === undefined && isReached(id));
+  const spareOf = (hub: NodeId): number => spareAmong((id) => !isCut(hub, id, witnesses));
+
+  // A leader that is out of touch goes on leading until it notices.
+  const claimant = [...witnesses.values()].find(({ role, term }) => role === "leader" && term === cluster.term);
+  const leader = cluster.leader ?? claimant?.nodeId;
+  if (leader !== undefined) {
+    // A follower that the leader can't connect to stores writes as long as its own connection works.
+    const follows = (id: NodeId): boolean =>
+      witnesses.get(id)?.leaderId === leader && ofNode(witnesses.get(id)?.unreachable, leader) === undefined;
+    const spare = spareOf(leader);
+    if (spare >= 0 || spareAmong(follows) >= 0) return whileWriting(cluster, leader, Math.max(0, spare), problems);
   }
-  if (leader === null) return withoutLeader(cluster);
+  const spare = Math.max(...configuration.voters.map(spareOf));
+  if (spare >= 0 || configuration.voters.length === 0) {
+    if (leader === undefined) return withoutLeader(cluster);
+    const detail = `Unless the network recovers, ${named(leader)} steps down, and the majority elects another leader.`;
+    return ["error", `Node ${named(leader)} leads without a majority: writes must wait`, detail];
+  }
+  const causes = configuration.voters.filter(isUp).map(lostVote);
+  const cause = causes.find((each) => each?.severity === "critical");
+  if (cause) return ["error", `${titleOf(cause)}: writes have stopped`, "Too few voters can store them."];
+  if (spareVoters(configuration, (id) => mayRunUnseen(nodes.get(id))) >= 0)
+    return ["error", "No majority in reach", "The missing nodes are either down or cut off by the network."];
+  return ["error", "No majority: writes have stopped", `The cluster needs ${count(-spare, "more voter")} to go on.`];
+}
+
+function whileWriting(cluster: ClusterView, leader: NodeId, spare: number, problems: readonly Problem[]): Summary {
+  const { nodes, configuration } = cluster;
+  const [worst] = problems;
   let margin = `The cluster goes on working if ${count(spare, "voter fails", "voters fail")}.`;
   if (spare === 0)
     margin = `${spareVoters(configuration, () => true) > 0 ? "One more" : "A single"} failure can stop all writes.`;

@@ -26,10 +26,10 @@ export interface LeadershipPeriod {
 }
 
 /**
- * Maps each frame that is the cause of an incident to the time of that incident. The incident already describes the
- * frame, so the frame gets no incident of its own.
+ * Maps each frame that is the cause of an incident to the node and the time of that incident. The incident already
+ * says what the frame shows of that node, so that gets no incident of its own.
  */
-type Told = Map<Frame, number>;
+type Told = Map<Frame, { readonly id: NodeId; readonly timeMs: number }>;
 
 /** Events count as evidence of the same cause if they are at most this far apart. */
 const NEAR_MS = 2000;
@@ -89,7 +89,7 @@ export function incidentsOf(frames: readonly Frame[], findings = new Findings())
     const last = (next && frames[countThrough(frames, next.start) + MAX_EVIDENCE]) ?? frames.at(-1);
     const found = findings.successions.get(end, last, () => succession(frames, { ...reign, end }, next));
     incidents.push(found.incident);
-    for (const frame of found.causes) told.set(frame, end.timeMs);
+    for (const frame of found.causes) told.set(frame, { id: reign.leader, timeMs: end.timeMs });
   }
   return [
     ...incidents,
@@ -246,12 +246,13 @@ function* absences(frames: readonly Frame[], told: Told): Iterable<Incident> {
         // `CurrentState` (a copy of a node's metrics), because the metrics don't say when the absence began.
         const isNews =
           frame.term > 0 && item.type !== "CurrentState" && !(item.type === "PeerUnreachable" && item.atStart);
-        away.set(id, { sinceMs: isNews ? (told.get(frame) ?? frame.timeMs) : null, hasRestarted: false });
-        if (!isNews || told.has(frame)) continue;
+        const earlier = told.get(frame)?.id === id ? told.get(frame) : undefined;
+        away.set(id, { sinceMs: isNews ? (earlier ?? frame).timeMs : null, hasRestarted: false });
+        if (!isNews || earlier !== undefined) continue;
         const stall = stallAt(frames.slice(i, i + MAX_EVIDENCE), id, frame.timeMs);
         if (stall?.fact.item.type === "EventLoopStalled") {
           const { stalledMs } = stall.fact.item;
-          told.set(stall, frame.timeMs);
+          told.set(stall, { id, timeMs: frame.timeMs });
           away.set(id, { sinceMs: stall.timeMs - stalledMs, hasRestarted: false });
           const cause = `it was blocked or paused for ${duration(stalledMs)}`;
           yield incident(frame, "warn", `${named(id)} became unreachable, because ${cause}.`);

@@ -10,12 +10,17 @@ import { FAILOVER, ScriptedCluster, START_MS } from "./scripted-cluster.js";
 import { healthOf } from "../../../lib/ops/dashboard/health.js";
 import { describeProblem, problemOf } from "../../../lib/events/problems/rules.js";
 
-/** The page's account of these events, without the first election. The page has no connection to the nodes in `lost`. */
+/**
+ * The page's account of these events, without the first election. The page has no connection to the nodes in `lost`, and
+ * has had one from the start to those in `connected`.
+ */
 function accountOf(
   events: readonly RaftEvent[],
   lost = "",
+  connected = "",
 ): { headline: string; statuses: string[]; incidents: string[] } {
   const history = new History();
+  for (const node of connected) history.add(node, { type: "Connected", clockOffsetMs: 0 }, START_MS);
   for (const event of events) history.add(event.nodeId, event, null);
   for (const node of lost) history.add(node, { type: "Disconnected", reason: "no answer" }, null);
   const frames = framesOf(history);
@@ -80,8 +85,39 @@ describe("the account of a cluster", () => {
     history.add("a", { type: "Connected", clockOffsetMs: 0 }, START_MS);
     for (const event of events) history.add(event.nodeId, event, null);
     history.add("a", { type: "Disconnected", reason: "no answer" }, null);
-    const loss = framesOf(history).find(({ fact }) => fact.item.type === "PeerUnreachable");
+    const loss = framesOf(history).findLast(({ fact }) => fact.item.type === "PeerUnreachable");
     expect(loss?.nodes.get("a")?.status).toBe("down");
+  });
+
+  it("believes the follower that hears a leader whom the page can't see", () => {
+    const cluster = new ScriptedCluster();
+    cluster.emit("c", "PeerUnreachable", { peer: "a" });
+    cluster.emit("c", "LeaderLost", { previousLeaderId: "a" });
+    const seen = cluster.events.filter(({ nodeId }) => nodeId !== "a");
+    expect(accountOf(seen, "a").headline).toBe("Working, but weakened: node a leads");
+  });
+
+  it.each([
+    ["the followers can't connect to the leader", ["ba", "ca"]],
+    ["the leader can't connect to the followers", ["ab", "ac"]],
+  ])("knows that writes go on if only %s", (_, complaints) => {
+    const cluster = new ScriptedCluster();
+    for (const [id = "", peer = ""] of complaints) cluster.emit(id, "PeerUnreachable", { peer });
+    expect(accountOf(cluster.events, "", "abc").headline).toBe("Working, but weakened: node a leads");
+  });
+
+  it("tells of a follower that is cut off together with its leader", () => {
+    const cluster = new ScriptedCluster();
+    const configuration = configurationOf(Object.fromEntries([..."abcde"].map((id) => [id, `${id}:1`])));
+    for (const id of "de") cluster.emit(id, "NewLeader", { leaderId: "a" });
+    for (const id of "abcde") cluster.emit(id, "MembershipAppended", { index: 9, configuration });
+    cluster.timeMs += 5000;
+    for (const id of "cde") for (const peer of "ab") cluster.emit(id, "PeerUnreachable", { peer });
+    for (const id of "ba") for (const peer of "cde") cluster.emit(id, "PeerUnreachable", { peer });
+    expect(accountOf(cluster.events, "", "abcde").incidents).toEqual([
+      expect.stringMatching(/^a, the leader, became unreachable/),
+      expect.stringMatching(/^b became unreachable/),
+    ]);
   });
 
   it("says when the majority is gone", () => {

@@ -14,7 +14,7 @@ import { balancedCluster } from "../../support/balanced-cluster.js";
 import { bundlePage, describeInBrowser } from "../../support/browser.js";
 import { defined } from "../../support/defined.js";
 import { transpile, type Transpiled } from "../../support/transpile.js";
-import { card, shownLeader, withCluster } from "./real-cluster.js";
+import { card, shownLeader, withCluster, withProxiedCluster } from "./real-cluster.js";
 
 jest.mock("../../../lib/ops/dashboard/html.js", () => {
   let html: string | undefined;
@@ -84,6 +84,39 @@ describeInBrowser("the dashboard of real nodes", (openTab) => {
       await page.locator("input[type=file]").setInputFiles(await download.path());
       await button(page, "Close recording").waitFor();
       expect(await shownLeader(page)).toBe(old);
+    }));
+
+  it("advises on a single cut link, and says that writes go on until the last link of the majority is cut", () =>
+    withProxiedCluster(scripts.file(COMMAND), async (cluster, network) => {
+      const page = await openPatientTab();
+      await page.goto(defined(cluster.members[0]).url);
+      await untilFollowed(page, ["a", "b", "c"]);
+      await page.locator(".headline", { hasText: "Healthy" }).waitFor();
+      const leader = await shownLeader(page);
+      const [near = "", far = ""] = ["a", "b", "c"].filter((id) => id !== leader);
+      const stepOf = (text: string): Locator => page.locator(".problem-list li", { hasText: text }).locator("p").last();
+      const { url } = defined(cluster.members.find(({ id }) => id === leader));
+      const write = async (): Promise<boolean> => (await fetch(`${url}/kv/x`, { method: "PUT", body: "1" })).ok;
+
+      network.between([near], [far], { type: "cut" });
+      const step = stepOf(`${near} can't reach ${far}`).filter({ hasText: `${far} runs, but can't reach ${near}` });
+      expect(await step.innerText()).toMatch(
+        new RegExp(`\\. Check the network between ${near} and ${far}, and the Raft address of ${far}\\.$`),
+      );
+      expect(await write()).toBe(true);
+      expect(await page.locator(".headline").innerText()).toBe(`Working, but weakened: node ${leader} leads`);
+
+      network.between([leader], [far], { type: "cut" });
+      await stepOf(`can't reach ${far}`).waitFor();
+      await card(page, far, "outOfTouch")
+        .getByText(new RegExp(`Can't reach .*${leader}`))
+        .waitFor();
+      expect(await write()).toBe(true);
+      expect(await page.locator(".headline").innerText()).toMatch(new RegExp(`: node ${leader} leads$`));
+
+      network.between([leader], [near], { type: "cut" });
+      await page.getByText("No majority: writes have stopped").waitFor();
+      await page.getByText("The cluster needs 1 more voter").waitFor();
     }));
 
   it("follows all members through a load balancer, and acts on the chosen one", async () => {
