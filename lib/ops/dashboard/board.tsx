@@ -36,10 +36,7 @@ interface BoardProps {
   readonly perform: Perform | undefined;
   /** Undefined if the visitor may not see the application's data. */
   readonly inspect: Inspect | undefined;
-  /**
-   * The board stores a function in this ref, and the page's "Save recording" button calls it. The function returns the
-   * visible time span as a file.
-   */
+  /** For the button "Save recording". Only the board knows the moment on screen, at which the file will open. */
   readonly saver: RefObject<(() => Promise<Blob>) | null>;
 }
 
@@ -84,7 +81,7 @@ export function Board({ shown, isFile, isLoading, Stage, perform, inspect, saver
   const isBehind = isLive && isLoading;
   const health = isBehind ? LOADING : healthOf(cluster, metrics);
   const comparison = isBehind ? null : comparisonOf(cluster, metrics, history);
-  useImperativeHandle(saver, () => () => saveRecording(history, span, cursor));
+  useImperativeHandle(saver, () => () => saveRecording({ history, endMs, cursor }));
 
   const seek = (to: Moment | undefined, lengthMs = zoomMs): void => {
     if (to === undefined) return;

@@ -4,7 +4,7 @@ import uPlot from "uplot";
 import "uplot/dist/uPlot.min.css";
 import { count, duration } from "../../events/words.js";
 import type { History } from "./history.js";
-import type { Span } from "./recording.js";
+import type { Span } from "./facts.js";
 import { seriesOf } from "./series.js";
 import { clock } from "./words.js";
 

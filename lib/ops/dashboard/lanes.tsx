@@ -3,7 +3,7 @@ import { useMemo } from "preact/hooks";
 import type { NodeId } from "../../index.js";
 import { STATUS_LABELS } from "./badges.js";
 import type { Frame, Status } from "./cluster.js";
-import type { Span } from "./recording.js";
+import type { Span } from "./facts.js";
 import { MAX_NODES } from "./shapes.js";
 import { clock, exactClock } from "./words.js";
 

@@ -102,20 +102,17 @@ export class Ledger {
     return mirror && { mirror, index: stretch.index, version: `${stretch.start.order} ${stretch.position}` };
   }
 
-  /** The lines from which `load` rebuilds the time between two moments. @param inFile renumbers a moment. */
-  save(from: Moment, to: Moment, inFile: (moment: Moment) => Moment): Line[] {
+  /** The lines from which `load` rebuilds this ledger. @param inFile renumbers a moment. */
+  save(inFile: (moment: Moment) => Moment): Line[] {
     return this.#stretches.flatMap((stretch): Line[] => {
       const { start, end, steps } = stretch;
-      if (compare(start, to) > 0 || (end !== null && compare(end, from) < 0)) return [];
-      const rows = stretch.moveTo(countThrough(steps, from))?.rows();
+      const rows = stretch.moveTo(0)?.rows();
       if (rows === undefined) return [];
       const lines: Line[] = [{ start: inFile(start), end: end && inFile(end), index: stretch.index }];
       for (const [name, list] of Object.entries<readonly unknown[]>({ ...rows }))
         for (let i = 0; i < list.length; i += ROWS_PER_LINE)
           lines.push({ rows: { [name]: list.slice(i, i + ROWS_PER_LINE) } });
-      for (const step of steps.slice(stretch.position, countThrough(steps, to)))
-        lines.push({ ...inFile(step), step: step.item });
-      return lines;
+      return lines.concat(steps.map((step) => ({ ...inFile(step), step: step.item })));
     });
   }
 

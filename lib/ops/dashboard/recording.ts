@@ -9,15 +9,10 @@ import { EVENT_SCHEMA_VERSION } from "../../core/events.js";
 import { count, duration } from "../../events/words.js";
 import type { NodeId } from "../../index.js";
 import { MAX_MESSAGE_CHARACTERS } from "../../remote/watch/sse-parser.js";
-import { countThrough, endOf, type Fact, isEvent, isLink, type Item, type Moment, stateItem } from "./facts.js";
+import { countThrough, type Fact, isEvent, type Item, type Moment } from "./facts.js";
 import { History } from "./history.js";
 import { completedMetrics } from "./recorded-metrics.js";
 import { isMetrics, isName } from "./shapes.js";
-
-export interface Span {
-  readonly fromMs: number;
-  readonly toMs: number;
-}
 
 export interface Recording {
   readonly history: History;
@@ -38,33 +33,24 @@ const MAX_BROKEN_LINES = 1000;
 const MAX_SKEW_MS = 1000;
 const ADVICE = `open a file from "Save recording" or from \`rxraft events --json\`, in ${TEXT_ENCODINGS}`;
 
-/** Returns a file with the state of each node at `fromMs`, followed by the facts from `fromMs` to `toMs`. */
-export async function saveRecording(history: History, { fromMs, toMs }: Span, cursor: Moment | null): Promise<Blob> {
-  const start = { timeMs: fromMs, order: -Infinity };
-  const facts = history.facts.slice(countThrough(history.facts, start), countThrough(history.facts, endOf(toMs)));
-  const links = history.changes.filter(({ item, timeMs }) => isLink(item) && timeMs < fromMs);
-  const beginning = [
-    ...[...history.metricsAt(start)].map(([node, metrics]) => ({ node, item: stateItem(metrics) })),
-    ...new Map(links.map((fact) => [fact.node, fact])).values(),
-  ].map(({ node, item }) => ({ timeMs: fromMs, node, item }));
+/** Returns a file with the whole history, whatever part of it the page shows. */
+export async function saveRecording({ history, endMs, cursor }: Recording): Promise<Blob> {
+  const facts = [...history.facts]; // the history goes on changing while the slices are written
   // A reader numbers the facts anew.
-  const inFile = (moment: Moment): Moment => ({
-    timeMs: Math.max(fromMs, moment.timeMs),
-    order: moment.timeMs < fromMs ? -1 : beginning.length + countThrough(facts, moment) - 1,
-  });
+  const inFile = (moment: Moment): Moment => ({ timeMs: moment.timeMs, order: countThrough(facts, moment) - 1 });
   const ledgers = history.nodes.flatMap((node) =>
-    (history.ledgerOf(node)?.save(start, endOf(toMs), inFile) ?? []).map((ledger) => ({ node, ledger })),
+    (history.ledgerOf(node)?.save(inFile) ?? []).map((ledger) => ({ node, ledger })),
   );
   const header = {
     format: FORMAT,
     version: VERSION,
     eventSchema: EVENT_SCHEMA_VERSION,
-    lines: ledgers.length + beginning.length + facts.length,
-    endMs: toMs,
+    lines: ledgers.length + facts.length,
+    endMs,
     thinnedUntilMs: history.thinnedUntilMs,
-    cursor: cursor && { timeMs: cursor.timeMs, order: beginning.length + countThrough(facts, cursor) - 1 },
+    cursor: cursor && inFile(cursor),
   };
-  const parts = [linesOf([header, ...ledgers, ...beginning])];
+  const parts = [linesOf([header, ...ledgers])];
   const seqs = new Map<NodeId, number>();
   for (let i = 0; i < facts.length; i += SLICE_LINES) {
     const lines = [];

@@ -1,7 +1,6 @@
 import type { RaftMetrics } from "../../index.js";
-import { endOf } from "./facts.js";
+import { endOf, type Span } from "./facts.js";
 import type { History } from "./history.js";
-import type { Span } from "./recording.js";
 
 /**
  * The values of the charts. Value `i` covers the interval ending at `timesMs[i]`, and is null if nothing was measured.

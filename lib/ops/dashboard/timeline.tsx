@@ -4,9 +4,8 @@ import { EVENT_TYPES } from "../../events/text.js";
 import { count } from "../../events/words.js";
 import type { NodeId, Severity } from "../../index.js";
 import { Sentence, ToneSign } from "./badges.js";
-import { compare, countThrough, endOf, type Fact, type Moment, sentenceOf } from "./facts.js";
+import { compare, countThrough, endOf, type Fact, type Moment, sentenceOf, type Span } from "./facts.js";
 import type { History } from "./history.js";
-import type { Span } from "./recording.js";
 import { exactClock } from "./words.js";
 
 /** An empty `node` matches every node, and an empty `kind` matches every kind. */

@@ -14,7 +14,7 @@ import { long } from "../../support/long.js";
 import { outcomeOf } from "../../support/memory-cluster.js";
 import { pipeStatus, waitingPipe } from "../../support/pipe-status.js";
 import { StoreCluster } from "../../support/store-cluster.js";
-import { ScriptedCluster, START_MS } from "./scripted-cluster.js";
+import { ScriptedCluster } from "./scripted-cluster.js";
 
 const LATEST = endOf(9e13);
 
@@ -99,12 +99,12 @@ describe("the tables of a real member", () => {
         seen.push({ moment: defined(history.facts.at(-1)), rows: tables.rows });
       });
       expect(seen).toHaveLength(30);
-      const span = { fromMs: defined(seen[2]).moment.timeMs - 1, toMs: cluster.clock.wallTime() };
+      const endMs = cluster.clock.wallTime();
       const expectAt = (source: History, moment: Moment, rows: Rows): void =>
         expect(contentOf(source.ledgerOf("a")?.at(moment)?.mirror)).toEqual(contentOf(new Mirror().add(rows)));
       for (const { moment, rows } of [...seen, ...seen.toReversed()]) expectAt(history, moment, rows);
       for (const { moment, rows } of [defined(seen[20]), defined(seen[3])]) {
-        const opened = await openRecording(await saveRecording(history, span, moment));
+        const opened = await openRecording(await saveRecording({ history, endMs, cursor: moment }));
         expect([...opened.history.problems]).toEqual([]);
         expectAt(opened.history, LATEST, defined(seen.at(-1)).rows);
         expectAt(opened.history, defined(opened.cursor ?? undefined), rows);
@@ -221,7 +221,7 @@ describe("the application on the page", () => {
     for (let i = 0; i < 300; i += 1, cluster.timeMs += 1) cluster.write();
     deliver();
     expect(history.facts.filter(({ item }) => isEvent(item) && item.type === "LocksChanged").length).toBeLessThan(6);
-    const opened = await openRecording(await saveRecording(history, { fromMs: START_MS, toMs: cluster.timeMs }, null));
+    const opened = await openRecording(await saveRecording({ history, endMs: cluster.timeMs, cursor: null }));
     for (const source of [history, opened.history])
       expect(
         moments.map((moment) =>
@@ -243,7 +243,7 @@ describe("the application on the page", () => {
 
   it("shows nothing after a broken line of a recording's tables", async () => {
     for (const name of ["x", "y", "z"]) change("a", ["granted", name, "r1"]);
-    const text = await (await saveRecording(history, { fromMs: START_MS, toMs: cluster.timeMs }, null)).text();
+    const text = await (await saveRecording({ history, endMs: cluster.timeMs, cursor: null })).text();
     const opened = (await openRecording(new Blob([text.replace('"name":"y"', '"name":7')]))).history;
     expect(opened.skipped).toBe(1);
     const moments = opened.facts.filter(({ item }) => item.type === "LocksChanged");
@@ -298,9 +298,7 @@ describe("the application on the page", () => {
     cluster.emit("b", "PipeStarted", { name: "hook" });
     cluster.emit("b", "PipesMeasured", { pipes: [pipeStatus("hook", { backlog: 2 })] });
     const moment = change("abc", ["granted", "pipe/hook", "c"]);
-    const opened = await openRecording(
-      await saveRecording(history, { fromMs: START_MS, toMs: cluster.timeMs }, moment),
-    );
+    const opened = await openRecording(await saveRecording({ history, endMs: cluster.timeMs, cursor: moment }));
     for (const source of [history, opened.history]) {
       expect([...source.problems]).toEqual([]);
       expect(applicationIn(source, LATEST)?.pipes).toMatchObject([

@@ -186,20 +186,23 @@ describe("a recording", () => {
     expect(history.skipped).toBe(skipped);
   });
 
-  it("keeps the metrics, the incidents and the cursor of a part of a thinned history", async () => {
+  it("keeps the metrics, the incidents and the cursor of a thinned history", async () => {
     const { events, timeMs } = busyCluster(100, 30).failOver();
     const history = historyOf(events, 500_000);
     const cursor = defined(history.facts.at(-30));
-    const opened = await openRecording(await saveRecording(history, { fromMs: START_MS + 1500, toMs: timeMs }, cursor));
+    const opened = await openRecording(await saveRecording({ history, endMs: timeMs, cursor }));
     expect(problemsOf(opened.history)).toBe("");
     expectExactMetrics(opened.history, events, 7);
     expect(opened.history.metricsAt(defined(opened.cursor ?? undefined))).toEqual(history.metricsAt(cursor));
-    expect(incidentsOf(framesOf(opened.history)).map(({ text }) => partsOf(text).join(""))).toEqual([FAILOVER]);
+    expect(incidentsOf(framesOf(opened.history)).map(({ text }) => partsOf(text).join(""))).toEqual([
+      "a won the election for term 1.",
+      FAILOVER,
+    ]);
   });
 
   it("opens as far as it goes if it is cut off", async () => {
     const { events, timeMs } = busyCluster(5, 10);
-    const file = await saveRecording(historyOf(events), { fromMs: START_MS, toMs: timeMs }, null);
+    const file = await saveRecording({ history: historyOf(events), endMs: timeMs, cursor: null });
     expect(problemsOf((await openRecording(file.slice(0, 3000))).history)).toContain("is cut off");
   });
 

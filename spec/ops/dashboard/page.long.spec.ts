@@ -82,6 +82,23 @@ describeInBrowser("the page", (openTab) => {
     expect(await page.textContent(".headline")).toBe("No leader: writes must wait");
   });
 
+  it("saves the whole history, also if the lanes show only a part of it", async () => {
+    const page = await visit();
+    const incidents = await page.locator(".incident .sentence").allTextContents();
+    expect(incidents).toEqual([FAILOVER, "a won the election for term 1."]);
+    await page.getByLabel("Span").selectOption("2 seconds");
+    const save = async (): Promise<string> =>
+      (await Promise.all([page.waitForEvent("download"), press(page, "Save recording")]))[0].path();
+    const afterBoth = await save();
+    await page.getByText("a won the election").click();
+    for (const file of [afterBoth, await save()]) {
+      const reader = await visit("locked");
+      await reader.setInputFiles("input[type=file]", file);
+      await reader.getByRole("button", { name: "Close recording" }).waitFor();
+      expect(await reader.locator(".incident .sentence").allTextContents()).toEqual(incidents);
+    }
+  });
+
   it("opens a dropped file of events, and returns to the cluster", async () => {
     const page = await visit();
     await page.evaluate((text) => {

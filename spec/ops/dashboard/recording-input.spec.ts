@@ -15,7 +15,7 @@ const open = (content: string | Uint8Array): Promise<Recording> =>
 let recording: string;
 beforeAll(async () => {
   const { history } = await open(cluster.lines);
-  recording = await (await saveRecording(history, { fromMs: START_MS, toMs: cluster.timeMs }, null)).text();
+  recording = await (await saveRecording({ history, endMs: cluster.timeMs, cursor: null })).text();
 });
 
 it.each(ENCODINGS)("a recording and the output of rxraft events open in %s", async (_, encode) => {
