@@ -3,6 +3,7 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { pathToFileURL } from "node:url";
+import type { Page } from "playwright-core";
 import { STORIES } from "../../playground/stories.js";
 import { describeInBrowser } from "../support/browser.js";
 
@@ -73,6 +74,73 @@ describeInBrowser("the playground, opened from a file", (openTab) => {
     expect(await code.textContent()).toContain('ofType("NewLeader", "NodeStarted")');
   });
 
+  it("says that writes go on while they commit, and advises on each cut link", async () => {
+    const page = await openTab();
+    await page.goto(`${url}#nodes/5`);
+    await page.getByLabel("Speed").selectOption("real time");
+    await page.getByLabel("Link", { exact: true }).selectOption("B–D");
+    for (const name of ["Kill E", "Cut off C", "Cut", "Write"]) await press(page, name);
+    await page.getByText("x=1 is committed").waitFor();
+    const problem = page.locator(".problem-list li", { hasText: "B can't reach D" });
+    expect(await problem.locator("p").last().innerText()).toBe(
+      "D runs, but can't reach B: link cut. Check the network between B and D, and the Raft address of D.",
+    );
+    expect(await page.locator(".headline").innerText()).toMatch(/: node A leads$/);
+    expect(await page.locator(".node[data-status=follower]").count()).toBe(2);
+  });
+
+  it("names the leader that the story has cut off", async () => {
+    const page = await openTab();
+    await page.goto(`${url}#cut-off`);
+    await page.locator(".stage[data-waiting=true]").waitFor();
+    await page.locator(".problem-list").waitFor();
+    expect(await page.locator(".headline").innerText()).toBe("Node A leads without a majority: writes must wait");
+  });
+
+  describe("after an action", () => {
+    /** Only the test moves the clock, so no notice ends because the test is slow. */
+    async function afterActionOnB(label: string): Promise<{ page: Page; runUntil: (text: string) => Promise<void> }> {
+      const page = await openTab();
+      await page.clock.install({ time: 0 });
+      await page.clock.pauseAt(1_700_000_000_000);
+      const runUntil = async (text: string): Promise<void> => {
+        do await page.clock.runFor(200);
+        while ((await page.getByText(text).count()) === 0);
+      };
+      await page.goto(`${url}#nodes/3`);
+      await runUntil("Healthy");
+      await page.getByLabel("Speed").selectOption("real time");
+      await press(page, "Manage B");
+      await press(page, label);
+      await runUntil("Dismiss");
+      return { page, runUntil };
+    }
+
+    it("takes back that a member leads once it is down, and offers only to remove it", async () => {
+      const { page, runUntil } = await afterActionOnB("Make leader");
+      await runUntil("Healthy: node B leads");
+      expect(await page.locator(".notice p").allInnerTexts()).toEqual(["B leads now."]);
+      await press(page, "Kill B");
+      await runUntil("B, the leader, became unreachable");
+      expect(await page.locator(".notice").count()).toBe(0);
+      await press(page, "Manage B");
+      expect(await page.locator(".offers button:disabled").allInnerTexts()).toEqual([
+        "Make leader",
+        "Pause elections",
+        "Take snapshot",
+      ]);
+      expect(await page.locator(".offers button:enabled").allInnerTexts()).toEqual(["Remove"]);
+    });
+
+    it("shows its notice for eight seconds", async () => {
+      const { page } = await afterActionOnB("Pause elections");
+      await page.clock.fastForward(7000);
+      expect(await page.locator(".notice").count()).toBe(1);
+      await page.clock.fastForward(1000);
+      expect(await page.locator(".notice").count()).toBe(0);
+    });
+  });
+
   it("replaces a killed leader and shows it again in the past, by keyboard at 360 px", async () => {
     const page = await openTab({ viewport: { width: 360, height: 740 } });
     // Only the test moves the clock. Otherwise a slow test could let A's leadership drop out of the history.
@@ -97,3 +165,7 @@ describeInBrowser("the playground, opened from a file", (openTab) => {
     expect(await page.getByRole("button", { name: "Kill A" }).isDisabled()).toBe(true);
   });
 });
+
+function press(page: Page, name: string): Promise<void> {
+  return page.getByRole("button", { name, exact: true }).press("Enter");
+}

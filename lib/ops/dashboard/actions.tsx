@@ -76,6 +76,7 @@ export function ManageNode({
   perform: Perform;
 }): VNode {
   const [asked, setAsked] = useState<Offer | null>(null);
+  const { status, absence = null } = cluster.nodes.get(id) ?? {};
   if (asked !== null)
     return (
       <ActionForm
@@ -90,6 +91,7 @@ export function ManageNode({
     );
   return (
     <div class="offers">
+      {absence && <Sentence text={`${named(id)} is ${absence}.`} />}
       {[...offersFor(id, cluster, isPaused)].map((offer) =>
         offer.isDangerous ? (
           <div key={offer.type}>
@@ -104,6 +106,7 @@ export function ManageNode({
           <ActionForm
             key={offer.type}
             label={offer.label}
+            isDisabled={offer.type === "transfer" ? absence !== null : status === "down"}
             perform={perform}
             actionOf={() => ({ type: offer.type, node: id })}
           >
@@ -157,13 +160,14 @@ function* offersFor(id: NodeId, { leader, nodes, configuration }: ClusterView, i
 
 interface ActionFormProps {
   readonly label: string;
+  readonly isDisabled?: boolean;
   readonly perform: Perform;
   readonly actionOf: (field: (name: string) => string) => Action;
   readonly children: ComponentChildren;
 }
 
 /** A form that performs an action. If the action is refused, the form shows the reason and keeps its input. */
-function ActionForm({ label, perform, actionOf, children }: ActionFormProps): VNode {
+function ActionForm({ label, isDisabled = false, perform, actionOf, children }: ActionFormProps): VNode {
   const [state, setState] = useState<"ready" | "waiting" | { refusal: string }>("ready");
   const submit = (form: HTMLFormElement): void => {
     const data = new FormData(form);
@@ -181,7 +185,7 @@ function ActionForm({ label, perform, actionOf, children }: ActionFormProps): VN
       }}
     >
       {children}
-      <button class="primary" aria-disabled={state === "waiting"}>
+      <button class="primary" disabled={isDisabled} aria-disabled={state === "waiting"}>
         {state === "waiting" ? "Waiting…" : label}
       </button>
       {typeof state === "object" && (

@@ -38,6 +38,8 @@ interface BoardProps {
   readonly inspect: Inspect | undefined;
   /** For the button "Save recording". Only the board knows the moment on screen, at which the file will open. */
   readonly saver: RefObject<(() => Promise<Blob>) | null>;
+  /** Called when the board no longer shows this node as the leader. */
+  readonly onLeaderGone: (id: NodeId | null) => void;
 }
 
 const ZOOMS = [
@@ -49,7 +51,7 @@ const ZOOMS = [
 ] as const;
 
 /** Shows the cluster as it was at the point in time that the visitor has chosen. */
-export function Board({ shown, isFile, isLoading, Stage, perform, inspect, saver }: BoardProps): VNode {
+export function Board({ shown, isFile, isLoading, Stage, perform, inspect, saver, onLeaderGone }: BoardProps): VNode {
   const { history, endMs } = shown;
   // While the visitor views the past, the end of the visible span (`toMs`) is frozen. If the span kept advancing, the
   // slider's track would move under the pointer.
@@ -82,6 +84,7 @@ export function Board({ shown, isFile, isLoading, Stage, perform, inspect, saver
   const health = isBehind ? LOADING : healthOf(cluster, metrics);
   const comparison = isBehind ? null : comparisonOf(cluster, metrics, history);
   useImperativeHandle(saver, () => () => saveRecording({ history, endMs, cursor }));
+  useLayoutEffect(() => () => onLeaderGone(cluster.leader), [cluster.leader]);
 
   const seek = (to: Moment | undefined, lengthMs = zoomMs): void => {
     if (to === undefined) return;

@@ -2,6 +2,7 @@ import { type ComponentChildren, type ComponentType, render, type VNode } from "
 import { useErrorBoundary, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { filter, fromEvent, interval, merge } from "rxjs";
 import { messageOf } from "../../base/errors.js";
+import type { NodeId } from "../../index.js";
 import { Dialog, type Perform, SignIn } from "./actions.js";
 import { Sentence, ToneSign } from "./badges.js";
 import { Board, type StageProps } from "./board.js";
@@ -23,6 +24,8 @@ export interface PageOptions {
 const TAGLINE = "Nodes that agree on one log of writes";
 /** The page redraws at this interval, however many events arrive. User input causes an immediate redraw. */
 const DRAW_EVERY_MS = 200;
+/** The notice of a successful action goes after this time, because the cluster moves on. */
+const SUCCESS_MS = 8000;
 
 /**
  * Shows the dashboard of a cluster in `root`. Returns a function that removes the page and unsubscribes from the
@@ -77,6 +80,8 @@ function receive(live: Live, update: Update, nowMs: number): void {
 interface Notice {
   readonly tone: "good" | "info" | "error";
   readonly text: string;
+  /** The notice says that this node leads. */
+  readonly leader?: NodeId;
 }
 
 function Page({ source, live, title = "rxraft", Stage }: PageOptions & { source: Source; live: Live }): VNode {
@@ -92,13 +97,17 @@ function Page({ source, live, title = "rxraft", Stage }: PageOptions & { source:
     cursor: null,
   };
   const isLocked = file === null && live.role === "none";
+  useLayoutEffect(() => {
+    const timer = notice?.tone === "good" ? setTimeout(() => setNotice(null), SUCCESS_MS) : undefined;
+    return () => clearTimeout(timer);
+  }, [notice]);
 
   const perform: Perform = async (action) => {
     setNotice(null);
     try {
       const text = await source.perform(action);
       if (action.type === "signIn") setSignedIn(text);
-      else setNotice({ tone: "good", text });
+      else setNotice({ tone: "good", text, ...(action.type === "transfer" && { leader: action.node }) });
       setDialog((current) => (current === "signIn" ? null : current));
     } catch (error) {
       // Normally the form shows the error. If the user has already closed the dialog, show a notice instead.
@@ -168,6 +177,7 @@ function Page({ source, live, title = "rxraft", Stage }: PageOptions & { source:
             perform={file === null && live.role === "admin" ? perform : undefined}
             inspect={file === null ? source.inspect : undefined}
             saver={saver}
+            onLeaderGone={(id) => setNotice((current) => (current?.leader === id ? null : current))}
           />
         </Guard>
       )}
