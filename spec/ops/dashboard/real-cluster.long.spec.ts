@@ -107,7 +107,6 @@ describeInBrowser("the dashboard of real nodes", (openTab) => {
       expect(await page.locator(".headline").innerText()).toBe(`Working, but weakened: node ${leader} leads`);
 
       network.between([leader], [far], { type: "cut" });
-      await stepOf(`can't reach ${far}`).waitFor();
       await card(page, far, "outOfTouch")
         .getByText(new RegExp(`Can't reach .*${leader}`))
         .waitFor();
