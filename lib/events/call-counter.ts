@@ -151,6 +151,7 @@ function roundedUp(us: number): number {
 function eventOf(kind: CallKind, outcome: CallOutcome, groups: Groups): Report<"CallsEnded"> {
   const sorted = [...groups].sort(([a], [b]) => a - b).map(([, group]) => group);
   const sumOf = (field: "count" | "totalUs"): number => sorted.reduce((sum, group) => sum + group[field], 0);
-  const times = sorted.map(({ count, totalUs }) => ({ ms: totalUs / count / 1000, count }));
+  // With `ms` first, V8 would keep deoptimizing all code that reads a constant such as `{ ms: 1, calls: 256 }`.
+  const times = sorted.map(({ count, totalUs }) => ({ count, ms: totalUs / count / 1000 }));
   return { type: "CallsEnded", kind, outcome, count: sumOf("count"), totalMs: sumOf("totalUs") / 1000, times };
 }
