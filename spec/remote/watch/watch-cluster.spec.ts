@@ -558,7 +558,7 @@ describe("on a virtual clock", () => {
         await stop("a", 120_000);
         expect(said).toEqual([
           expect.stringMatching(/^firing: memberUnreachable b, warning.*Restart b.*Restart c/s),
-          expect.stringMatching(/^firing: memberUnreachable a, critical.*Every member is down/s),
+          expect.stringMatching(/^firing: clusterUnavailable cluster, critical.*Every member is down.*a is stopped/s),
         ]);
         ended.next();
       },
