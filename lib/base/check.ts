@@ -86,6 +86,10 @@ export function flag(fallback: boolean): Rule<boolean> {
   return rule("true or false", (value) => typeof value === "boolean", fallback);
 }
 
+export function callback<T>(fallback: T): Rule<T> {
+  return rule("a function", (value) => typeof value === "function", fallback);
+}
+
 export function oneOf<const T extends string>(values: readonly T[], fallback: T): Rule<T> {
   const allowed = values.map((value) => `"${value}"`).join(" or ");
   return rule(allowed, (value) => values.includes(value as T), fallback);

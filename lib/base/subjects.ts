@@ -5,14 +5,6 @@ import { type Observer, Subject, throwError } from "rxjs";
  * creates a closure for each value.
  */
 export class Broadcast<T> extends Subject<T> {
-  /**
-   * @param onThrow called if a subscriber's `next` throws. This can only happen if an RxJS `Subscriber` instance was
-   * passed to `subscribe`, because RxJS wraps plain callbacks in its own try/catch.
-   */
-  constructor(private readonly onThrow: (error: unknown, value: T) => void = reportToRxjs) {
-    super();
-  }
-
   override next(value: T): void {
     const observers = observersOf(this);
     const first = observers[0];
@@ -24,7 +16,8 @@ export class Broadcast<T> extends Subject<T> {
     try {
       observer.next(value);
     } catch (error) {
-      this.onThrow(error, value);
+      // Only an RxJS `Subscriber` instance can throw here, because RxJS wraps plain callbacks in its own try/catch.
+      reportToRxjs(error);
     }
   }
 }
