@@ -11,14 +11,12 @@ import { unknownAddress } from "./cluster-client.js";
 import { tailEvents } from "./event-tail.js";
 import { joinObstacle } from "./join-obstacle.js";
 import { PROBE_TIMEOUT_MS } from "./survey.js";
-import { CliError, EXIT, shortMessageOf, unlessInterrupted } from "./terminal.js";
+import { CliError, EXIT, orUsageError, shortMessageOf, unlessInterrupted } from "./terminal.js";
 
 export const initCommand: ClientCommand = {
   name: "init",
-  arguments: "",
   summary:
     "Bootstrap a new cluster; peers beyond loopback wait for this. Ask the node whose id sorts first. Run it once, by hand: it fails if the cluster exists, and after a loss of data it bootstraps a second one.",
-  options: [],
   examples: [["rxraft init --endpoint 10.0.0.1:8101", ""]],
   run: async (context) => {
     const { cluster } = context;
@@ -36,9 +34,7 @@ export const initCommand: ClientCommand = {
 
 export const memberListCommand: ClientCommand = {
   name: "member list",
-  arguments: "",
   summary: "Show the members of the cluster, as the leader sees them.",
-  options: [],
   examples: [["rxraft member list", ""]],
   run: async (context) => {
     const report = await context.cluster.members();
@@ -104,7 +100,7 @@ async function addAtAddress(context: ClientContext): Promise<Addition> {
 
 async function addPeers(context: ClientContext): Promise<Addition> {
   const { args, cluster, flags, notes } = context;
-  const ids = args.map((id) => parsed(parseId, id));
+  const ids = args.map((id) => orUsageError(() => parseId(id)));
   if (ids.length > 1 && flags.http !== undefined)
     throw new CliError("--http is the address of one node; give one id, or one id and its host:port", EXIT.usage);
   // The member at --endpoint may be the only one that was restarted with the longer list.
@@ -133,7 +129,7 @@ function withFlags(node: NodeInfo, { flags }: ClientContext): NodeInfo {
 
 /** `--http` takes what `peers` takes after a node's Raft address, whose host is the default. */
 function httpFlagOf({ http }: ClientContext["flags"], raftAddress: string): string | undefined {
-  return http === undefined ? undefined : parsed((text) => parsePeerEndpoint(text, raftAddress), http);
+  return http === undefined ? undefined : orUsageError(() => parsePeerEndpoint(http, raftAddress));
 }
 
 function addedText(ids: readonly string[], staysLearner: boolean): string {
@@ -163,7 +159,7 @@ function changeCommand(name: string, summary: string, result: (ids: string) => s
     options: ["expected", "force"],
     examples: [[`rxraft member ${name} d`, ""]],
     run: async (context) => {
-      const ids = context.args.map((id) => parsed(parseId, id));
+      const ids = context.args.map((id) => orUsageError(() => parseId(id)));
       return finish(context, await change(context, { [name]: ids }), result(ids.join(", ")));
     },
   };
@@ -239,15 +235,7 @@ function wholeChange(
 }
 
 function idAndAddress({ args: [id = "", address = ""] }: ClientContext): [id: string, address: string] {
-  return [parsed(parseId, id), parsed(parseKnownAddress, address)];
-}
-
-function parsed(parse: (text: string) => string, text: string): string {
-  try {
-    return parse(text);
-  } catch (error) {
-    throw new CliError(shortMessageOf(error), EXIT.usage);
-  }
+  return [orUsageError(() => parseId(id)), orUsageError(() => parseKnownAddress(address))];
 }
 
 function change({ cluster, flags }: ClientContext, body: Record<string, unknown>): Promise<ConfigurationReport> {
@@ -411,7 +399,6 @@ function snapshotText({ receivedBytes, bytes }: NonNullable<JoinProgress["snapsh
 
 export const transferCommand: ClientCommand = {
   name: "transfer",
-  arguments: "",
   summary: "Hand leadership to another voter, without waiting for an election timeout.",
   options: ["to"],
   examples: [
@@ -431,9 +418,7 @@ export const transferCommand: ClientCommand = {
 
 export const stepDownCommand: ClientCommand = {
   name: "step-down",
-  arguments: "",
   summary: "Make the leader give up leadership. The voters then elect a leader.",
-  options: [],
   examples: [["rxraft step-down", ""]],
   run: async (context) => {
     const { cluster } = context;
@@ -448,7 +433,6 @@ export const campaignCommand: ClientCommand = {
   arguments: "<id>",
   summary:
     "Ask a node to start an election. The node refuses while it hears from a leader; use `transfer` in that case.",
-  options: [],
   examples: [["rxraft campaign b", ""]],
   run: async (context) => {
     const [id = ""] = context.args;
@@ -479,7 +463,6 @@ function electionsCommand(name: string, paused: boolean, summary: string, result
     name,
     arguments: "<id>",
     summary,
-    options: [],
     examples: [[`rxraft ${name} b`, ""]],
     run: async (context) => {
       const [id = ""] = context.args;

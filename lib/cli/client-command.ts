@@ -6,17 +6,18 @@ import { KV_LIMITS } from "./kv-service/kv-machine.js";
 import { endpointUrl, parseEndpoints, parseId, parseInteger } from "./addresses.js";
 import type { ClusterClient } from "./cluster-client.js";
 import type { ClientCredentials } from "./http-client.js";
-import { CliError, EXIT, shortMessageOf, type Style, type Terminal, type Tone } from "./terminal.js";
+import { CliError, EXIT, orUsageError, type Style, type Terminal, type Tone } from "./terminal.js";
 import { readTextFile } from "./text-file.js";
 
 /** A command that talks to a running cluster. */
 export interface ClientCommand {
   /** The words that invoke the command, such as `put` or `member add`. */
   readonly name: string;
-  /** The arguments in the notation of the `commander` package, such as `<key> [value]`. */
-  readonly arguments: string;
+  /** The arguments in the notation of the `commander` package, such as `<key> [value]`. Default: none. */
+  readonly arguments?: string;
   readonly summary: string;
-  readonly options: readonly (keyof ClientFlags)[];
+  /** The options besides `COMMON_OPTIONS`. Default: none. */
+  readonly options?: readonly (keyof ClientFlags)[];
   /** The default of --timeout-s, if it is not `DEFAULT_TIMEOUT_S`. */
   readonly defaultTimeoutS?: number;
   /** True if the command looks for a split brain itself. For the others, `runCheckingHistories` does. */
@@ -155,7 +156,7 @@ export async function credentialsOf(
   env: NodeJS.ProcessEnv,
 ): Promise<ClientCredentials> {
   const authority = ca === undefined ? {} : { ca: await readTextFile("--ca", ca) };
-  if (authority.ca !== undefined) checkAuthorities(authority.ca);
+  if (authority.ca !== undefined) orUsageError(() => certificatesIn("the --ca file", authority.ca));
   const secret = (
     tokenFile === undefined ? (env["RXRAFT_TOKEN"] ?? "") : await readTextFile("--token-file", tokenFile)
   ).trim();
@@ -166,14 +167,6 @@ export async function credentialsOf(
       EXIT.usage,
     );
   return { ...authority, token: { secret, urls: endpoint.map((each) => endpointUrl(each)) } };
-}
-
-function checkAuthorities(pem: string): void {
-  try {
-    certificatesIn("the --ca file", pem);
-  } catch (error) {
-    throw new CliError(shortMessageOf(error), EXIT.usage);
-  }
 }
 
 export interface OptionSpec {

@@ -20,15 +20,20 @@ import { tailEvents } from "./event-tail.js";
 import { HttpClient } from "./http-client.js";
 import { EXIT, type Terminal } from "./terminal.js";
 
-interface ClusterOptions {
-  readonly dataDir: string;
+/** The options of `rxraft cluster`. */
+export interface ClusterFlags {
+  readonly data: string;
   readonly clusterId: string;
   /** The first of three consecutive ports. */
   readonly raftPort: number;
   /** The first of three consecutive ports. */
   readonly httpPort: number;
   /** True to print every event, not only the essential events. */
-  readonly showsAll: boolean;
+  readonly all: boolean;
+  readonly check: boolean;
+  /** With `check`: the number of keys to write. */
+  readonly keys: number;
+  readonly deadlineS: number;
 }
 
 export interface CommandContext {
@@ -48,13 +53,13 @@ const STOP_TIMEOUT_MS = 15_000;
  * `rxraft cluster`: runs three nodes on loopback and prints their events until Ctrl-C. Resolves with exit code 0 after
  * Ctrl-C, or with 1 if all three processes exit first.
  */
-export async function runCluster(options: ClusterOptions, context: CommandContext): Promise<number> {
+export async function runCluster(flags: ClusterFlags, context: CommandContext): Promise<number> {
   const { terminal, interrupt } = context;
-  const raftPorts = [0, 1, 2].map((i) => options.raftPort + i);
-  const httpPorts = [0, 1, 2].map((i) => options.httpPort + i);
+  const raftPorts = [0, 1, 2].map((i) => flags.raftPort + i);
+  const httpPorts = [0, 1, 2].map((i) => flags.httpPort + i);
   await requireFree(raftPorts, "Raft", "--raft-port");
   await requireFree(httpPorts, "HTTP", "--http-port");
-  const members = planCluster({ ...options, raftPorts, httpPorts });
+  const members = planCluster({ dataDir: flags.data, clusterId: flags.clusterId, raftPorts, httpPorts });
 
   const printer = new EventPrinter(
     terminal,
@@ -67,9 +72,9 @@ export async function runCluster(options: ClusterOptions, context: CommandContex
     if (cluster.running.length === 0) allEnded.abort();
   });
   terminal.line(`Dashboard: ${terminal.style("bold", `${members[0]?.url ?? ""}/`)}`);
-  terminal.line(`Starting three nodes with their data in ${options.dataDir} …`);
+  terminal.line(`Starting three nodes with their data in ${flags.data} …`);
   await cluster.start();
-  const tails = members.map((member) => printEvents(member, options.showsAll, printer, interrupt));
+  const tails = members.map((member) => printEvents(member, flags.all, printer, interrupt));
   try {
     await introduce(members, cluster, context);
     printer.release();
@@ -78,7 +83,7 @@ export async function runCluster(options: ClusterOptions, context: CommandContex
     terminal.line(terminal.style("bad", "All three processes have ended."));
     return EXIT.failed;
   } finally {
-    await stopAll(cluster, options.dataDir, terminal);
+    await stopAll(cluster, flags.data, terminal);
     for (const tail of tails) tail.unsubscribe();
   }
 }

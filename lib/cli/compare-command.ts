@@ -21,9 +21,7 @@ const RETRY_MS = 200;
 
 export const compareCommand: ClientCommand = {
   name: "compare",
-  arguments: "",
   summary: "Compare the states of all members now, and show the values at the first difference.",
-  options: [],
   defaultTimeoutS: DEFAULT_WAIT_S,
   details: `
 A large state may take minutes. The command needs the role admin.

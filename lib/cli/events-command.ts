@@ -31,7 +31,6 @@ import { CliError, EXIT, interruptedExit } from "./terminal.js";
 
 export const eventsCommand: ClientCommand = {
   name: "events",
-  arguments: "",
   summary: "Follow the events of all nodes until Ctrl-C, even as nodes restart, join or leave.",
   options: ["node", "type", "all", "since", "count"],
   examples: [

@@ -66,9 +66,7 @@ lock was not free in time, 126 if the command can't be run, 127 if it was not fo
 
 export const locksCommand: ClientCommand = {
   name: "locks",
-  arguments: "",
   summary: "List the locks, with their holders and queues.",
-  options: [],
   examples: [["rxraft locks", ""]],
   run: async (context) => {
     const { cluster, terminal, notes } = context;

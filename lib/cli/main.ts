@@ -35,19 +35,7 @@ const LOG_FLUSH_MS = 250;
 
 const actions: Actions = {
   serve: (flags) => serveUntilSignalled(flags),
-  cluster: (flags) =>
-    flags.check
-      ? runCheck(flags, clusterContext())
-      : runCluster(
-          {
-            dataDir: flags.data,
-            clusterId: flags.clusterId,
-            raftPort: flags.raftPort,
-            httpPort: flags.httpPort,
-            showsAll: flags.all,
-          },
-          clusterContext(),
-        ),
+  cluster: (flags) => (flags.check ? runCheck(flags, clusterContext()) : runCluster(flags, clusterContext())),
   recover: (flags) => recover(flags, processContext()),
   restore: (file, flags) => restore(file, flags, processContext()),
   import: (database, backup, flags) => importFile(database, backup, flags, processContext()),

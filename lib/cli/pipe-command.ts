@@ -9,7 +9,6 @@ export const resetPipeCommand: ClientCommand = {
   name: "reset-pipe",
   arguments: "<name>",
   summary: "Retire a pipe, and drop the transitions that it has not delivered.",
-  options: [],
   examples: [["rxraft reset-pipe webhook", "if a process still runs the pipe, it starts anew"]],
   run: async (context) => {
     const reset = (await post(context, "/reset-pipe", { name: context.args[0] })) as PipeReset;
@@ -22,7 +21,6 @@ export const skipTransitionCommand: ClientCommand = {
   name: "skip-transition",
   arguments: "<pipe> <id>",
   summary: "Let a pipe go on without the one transition at which it is stuck.",
-  options: [],
   examples: [["rxraft skip-transition webhook 17:1", "`rxraft status` shows the id"]],
   run: async (context) => {
     const [name, id] = context.args;

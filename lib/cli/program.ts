@@ -29,6 +29,7 @@ import {
   timeoutOption,
 } from "./client-command.js";
 import { ClusterClient, REPLY_MARGIN_MS } from "./cluster-client.js";
+import type { ClusterFlags } from "./cluster-command.js";
 import { compareCommand } from "./compare-command.js";
 import { eventsCommand } from "./events-command.js";
 import type { ImportFlags } from "./database-commands.js";
@@ -60,17 +61,6 @@ export interface Actions {
   client(command: ClientCommand, args: readonly string[], flags: ClientFlags): Promise<number>;
 }
 
-export interface ClusterFlags {
-  readonly data: string;
-  readonly clusterId: string;
-  readonly raftPort: number;
-  readonly httpPort: number;
-  readonly all: boolean;
-  readonly check: boolean;
-  readonly keys: number;
-  readonly deadlineS: number;
-}
-
 interface Streams {
   readonly out: (text: string) => void;
   readonly err: (text: string) => void;
@@ -100,37 +90,23 @@ export async function runProgram(
     .showHelpAfterError("(add --help for help)")
     .addHelpText("after", EXIT_CODES)
     .exitOverride();
-  program.addCommand(serveCommand().action(async (flags: ServeFlags) => void (exitCode = await actions.serve(flags))));
-  program.addCommand(
-    clusterCommand().action(async (flags: ClusterFlags) => void (exitCode = await actions.cluster(flags))),
-  );
+  const exitWith = async (running: Promise<number>): Promise<void> => void (exitCode = await running);
+  // Each command inherits the settings above when it is added.
+  addServe(program).action((flags: ServeFlags) => exitWith(actions.serve(flags)));
+  addCluster(program).action((flags: ClusterFlags) => exitWith(actions.cluster(flags)));
   for (const command of CLIENT_COMMANDS) {
-    addClientCommand(program, command, async (operands, flags) => {
+    addClientCommand(program, command, (operands, flags) => {
       if (command === lockCommand && !endsWith(args, operands.slice(1)))
         program.error(`error: it is unclear which arguments belong to the command\n${COMMAND_HINT.trimEnd()}`);
-      exitCode = await actions.client(command, operands, flags);
+      return exitWith(actions.client(command, operands, flags));
     });
   }
-  program.addCommand(
-    restoreCommand().action(
-      async (file: string, flags: RestoreFlags) => void (exitCode = await actions.restore(file, flags)),
-    ),
+  addRestore(program).action((file: string, flags: RestoreFlags) => exitWith(actions.restore(file, flags)));
+  addRecover(program).action((flags: RecoverFlags) => exitWith(actions.recover(flags)));
+  addImport(program).action((database: string, backup: string, flags: ImportFlags) =>
+    exitWith(actions.import(database, backup, flags)),
   );
-  program.addCommand(
-    recoverCommand().action(async (flags: RecoverFlags) => void (exitCode = await actions.recover(flags))),
-  );
-  program.addCommand(
-    importCommand().action(
-      async (database: string, backup: string, flags: ImportFlags) =>
-        void (exitCode = await actions.import(database, backup, flags)),
-    ),
-  );
-  program.addCommand(
-    exportCommand().action(
-      async (backup: string, database: string) => void (exitCode = await actions.export(backup, database)),
-    ),
-  );
-  inheritSettings(program);
+  addExport(program).action((backup: string, database: string) => exitWith(actions.export(backup, database)));
   try {
     await program.parseAsync(expandHelp(args), { from: "user" });
   } catch (error) {
@@ -170,8 +146,9 @@ function expandHelp(args: readonly string[]): readonly string[] {
   return first === "help" && path.length > 1 ? [...path, "--help"] : args;
 }
 
-function serveCommand(): Command {
-  return new Command("serve")
+function addServe(program: Command): Command {
+  return program
+    .command("serve")
     .description("Run one node, which stores its data on disk and serves the key-value store over HTTP.")
     .requiredOption("--id <id>", "name of this node; never change it for an existing data directory", parsed(parseId))
     .option(
@@ -289,8 +266,9 @@ function serveCommand(): Command {
     .addHelpText("after", SERVE_HELP);
 }
 
-function clusterCommand(): Command {
-  return new Command("cluster")
+function addCluster(program: Command): Command {
+  return program
+    .command("cluster")
     .description("Run a cluster of three nodes on this machine and show their events.")
     .option(
       "--data <directory>",
@@ -308,8 +286,9 @@ function clusterCommand(): Command {
     .addHelpText("after", CLUSTER_HELP);
 }
 
-function restoreCommand(): Command {
-  return new Command("restore")
+function addRestore(program: Command): Command {
+  return program
+    .command("restore")
     .description("Begin a new cluster with the state of a backup. Every write after the backup is lost.")
     .argument("<file>", "a file that `rxraft backup` or `rxraft import` has written")
     .requiredOption("--id <id>", "the node that gets the backup: the id in --peers that sorts first", parsed(parseId))
@@ -325,8 +304,9 @@ function restoreCommand(): Command {
     .addHelpText("after", RESTORE_HELP);
 }
 
-function importCommand(): Command {
-  return new Command("import")
+function addImport(program: Command): Command {
+  return program
+    .command("import")
     .description("Turn a SQLite file into a backup, with which `rxraft restore` begins a cluster of openDatabase.")
     .argument("<database>", "the SQLite file; it stays untouched")
     .argument("<backup>", "the file to write; it must not exist")
@@ -338,16 +318,18 @@ function importCommand(): Command {
     .addHelpText("after", IMPORT_HELP);
 }
 
-function exportCommand(): Command {
-  return new Command("export")
+function addExport(program: Command): Command {
+  return program
+    .command("export")
     .description("Turn the backup of a SQLite service into a plain SQLite file.")
     .argument("<backup>", "a file that `rxraft backup` has written")
     .argument("<database>", "the file to write; it must not exist")
     .addHelpText("after", EXPORT_HELP);
 }
 
-function recoverCommand(): Command {
-  return new Command("recover")
+function addRecover(program: Command): Command {
+  return program
+    .command("recover")
     .description("Repair the data directory of a stopped node whose cluster can't elect a leader any more.")
     .requiredOption("--data <directory>", "data directory of the node")
     .option(
@@ -380,10 +362,10 @@ function addClientCommand(
   run: (args: readonly string[], flags: ClientFlags) => Promise<void>,
 ): void {
   const [name = "", groupName] = spec.name.split(" ").reverse();
-  const command = new Command(name).description(spec.summary);
-  if (spec.arguments !== "") command.arguments(spec.arguments);
+  const command = groupOf(program, groupName).command(name).description(spec.summary);
+  if (spec.arguments !== undefined) command.arguments(spec.arguments);
   const options = { ...OPTIONS, timeoutS: timeoutOption(spec.defaultTimeoutS) };
-  for (const option of [...spec.options, ...COMMON_OPTIONS]) command.addOption(optionOf(options[option]));
+  for (const option of [...(spec.options ?? []), ...COMMON_OPTIONS]) command.addOption(optionOf(options[option]));
   const width = Math.max(...spec.examples.map(([call]) => call.length));
   const examples = spec.examples.map(([call, why]) => `  ${why === "" ? call : `${call.padEnd(width)}   ${why}`}`);
   command.addHelpText("after", `${spec.details ?? ""}${EXIT_CODES}\n\nExamples:\n${examples.join("\n")}`);
@@ -391,16 +373,12 @@ function addClientCommand(
     const args = command.processedArgs.flat().filter((each): each is string => typeof each === "string");
     await run(args, command.opts<ClientFlags>());
   });
-  groupOf(program, groupName).addCommand(command);
 }
 
 function groupOf(program: Command, name: string | undefined): Command {
   if (name === undefined) return program;
   const existing = program.commands.find((command) => command.name() === name);
-  if (existing !== undefined) return existing;
-  const group = new Command(name).description("Show or change the members of the cluster.");
-  program.addCommand(group);
-  return group;
+  return existing ?? program.command(name).description("Show or change the members of the cluster.");
 }
 
 function optionOf({ flags, description, parse, choices, env }: OptionSpec): Option {
@@ -409,13 +387,6 @@ function optionOf({ flags, description, parse, choices, env }: OptionSpec): Opti
   if (parse !== undefined) option.argParser(parsed(parse));
   if (choices !== undefined) option.choices(choices);
   return env === undefined ? option : option.env(env);
-}
-
-function inheritSettings(parent: Command): void {
-  for (const command of parent.commands) {
-    command.copyInheritedSettings(parent);
-    inheritSettings(command);
-  }
 }
 
 const EXIT_CODES = `

@@ -6,7 +6,6 @@ export const resetScheduleCommand: ClientCommand = {
   name: "reset-schedule",
   arguments: "<name>",
   summary: "Let a schedule go on with its first slot after now, such as after a wrong clock has silenced it.",
-  options: [],
   examples: [
     ["rxraft reset-schedule report", "an unfinished slot is not run again"],
     ["rxraft reset-schedule node-cron/report", "a task of node-cron"],

@@ -10,7 +10,7 @@ import { certificatesIn, checkKeyOf, checkNodeTls, checkRenewal, type TlsOptions
 import type { Log } from "./serve-log.js";
 import { parseTokens, type Tokens, tokensLeftIn } from "./serve-tokens.js";
 import type { ServeFlags } from "./serve.js";
-import { CliError, EXIT, shortMessageOf } from "./terminal.js";
+import { CliError, EXIT, orUsageError, shortMessageOf } from "./terminal.js";
 import { pathOf, readBytes, readTextFile } from "./text-file.js";
 
 const HOUR_MS = 3_600_000;
@@ -61,11 +61,7 @@ export function tlsOptionsOf([ca = "", cert = "", key = ""]: readonly string[]):
 
 /** @throws {CliError} when `RXRAFT_SECRET` is set to something that can't be a secret. */
 export function secretOfEnvironment({ RXRAFT_SECRET: text }: NodeJS.ProcessEnv): string | undefined {
-  try {
-    return text === undefined ? undefined : checkedSecret(text);
-  } catch (error) {
-    throw new CliError(`RXRAFT_SECRET: ${shortMessageOf(error)}`, EXIT.usage);
-  }
+  return text === undefined ? undefined : orUsageError(() => checkedSecret(text), "RXRAFT_SECRET: ");
 }
 
 function checkedSecret(text: string): string {
@@ -123,11 +119,8 @@ class Credential<T> {
     if (Object.values(files).every((path) => path === undefined)) return null;
     const paths = Object.fromEntries(Object.entries(files).map(([name, path]) => [name, path && pathOf(name, path)]));
     const texts = await readAll(paths);
-    try {
-      return new Credential(paths, log, kind, texts, kind.parse(texts));
-    } catch (error) {
-      throw new CliError(`${optionsOf(files)}: ${shortMessageOf(error)}`, EXIT.usage);
-    }
+    const parsed = orUsageError(() => kind.parse(texts), `${optionsOf(files)}: `);
+    return new Credential(paths, log, kind, texts, parsed);
   }
 
   get value(): T {

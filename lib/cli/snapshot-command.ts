@@ -8,7 +8,6 @@ import { CliError, EXIT, shortMessageOf } from "./terminal.js";
 
 export const snapshotCommand: ClientCommand = {
   name: "snapshot",
-  arguments: "",
   summary: "Take a snapshot on every node that answers.",
   options: ["node", "compact", "shrink"],
   examples: [

@@ -69,7 +69,6 @@ interface NodeStatus {
 
 export const statusCommand: ClientCommand = {
   name: "status",
-  arguments: "",
   summary:
     "Show role, term, leader and progress of every node, and the problems. The exit code is 3 while there is no leader.",
   options: ["check", "watch", "interval"],

@@ -113,6 +113,15 @@ export class CliError extends Error {
   }
 }
 
+/** Runs a check of the user's input. @throws {CliError} with exit code 2, and with its message after `prefix`. */
+export function orUsageError<T>(check: () => T, prefix = ""): T {
+  try {
+    return check();
+  } catch (error) {
+    throw new CliError(`${prefix}${shortMessageOf(error)}`, EXIT.usage);
+  }
+}
+
 /**
  * Returns the message of an error, or its code if the message is empty. The message is empty if a host name such as
  * `localhost` has several IP addresses, and Node.js could connect to none of them. `messageOf` would list them all.

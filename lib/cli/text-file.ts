@@ -2,7 +2,7 @@ import { createReadStream } from "node:fs";
 import { buffer } from "node:stream/consumers";
 import { decodeText, TEXT_ENCODINGS } from "../base/text.js";
 import { userPath } from "../node/storage/user-path.js";
-import { CliError, EXIT, shortMessageOf } from "./terminal.js";
+import { CliError, EXIT, orUsageError, shortMessageOf } from "./terminal.js";
 
 /** Far more than any list of tokens or certificates needs. */
 const MAX_BYTES = 16 << 20;
@@ -30,9 +30,5 @@ export async function readBytes(option: string, path: string): Promise<Uint8Arra
 
 /** Like `userPath`. @throws {CliError} with exit code 2. */
 export function pathOf(option: string, path: string): string {
-  try {
-    return userPath(option, path);
-  } catch (error) {
-    throw new CliError(shortMessageOf(error), EXIT.usage);
-  }
+  return orUsageError(() => userPath(option, path));
 }

@@ -5,9 +5,7 @@ import { EXIT } from "./terminal.js";
 
 export const upgradeCommand: ClientCommand = {
   name: "upgrade",
-  arguments: "",
   summary: "Let the cluster use the newest format of rxraft. After that, no node can go back to an older rxraft.",
-  options: [],
   examples: [["rxraft upgrade", "once every member runs the new rxraft; `rxraft status` says when"]],
   run: async (context) => {
     const { cluster } = context;

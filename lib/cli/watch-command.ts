@@ -10,7 +10,6 @@ export const watchCommand: ClientCommand = {
   arguments: "[prefix]",
   summary:
     "Print the keys that begin with the prefix, then each change, until Ctrl-C. If its node fails, the watch goes on at another. After the line `reset`, all keys are listed anew, up to the line `listed`.",
-  options: [],
   examples: [
     ["rxraft watch config/", ""],
     ["rxraft watch config/ --json", "one JSON object per line, with values in base64"],

@@ -1,6 +1,7 @@
+import type { ClusterFlags } from "../../lib/cli/cluster-command.js";
 import { snapshotCommand } from "../../lib/cli/snapshot-command.js";
 import { putCommand } from "../../lib/cli/kv-commands.js";
-import { CLIENT_COMMANDS, type ClusterFlags, runClient, runProgram } from "../../lib/cli/program.js";
+import { CLIENT_COMMANDS, runClient, runProgram } from "../../lib/cli/program.js";
 import { type ClientFlags, type ProcessContext } from "../../lib/cli/client-command.js";
 import { type ServeFlags } from "../../lib/cli/serve.js";
 import { createTerminal } from "../../lib/cli/terminal.js";
