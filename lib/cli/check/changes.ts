@@ -123,18 +123,14 @@ export class Changes {
     });
   }
 
-  async #persist<T>(what: string, attempt: () => Promise<T>): Promise<T> {
+  #persist<T>(what: string, attempt: () => Promise<T>): Promise<T> {
     let failures = 0;
-    const tried = async (): Promise<{ readonly value: T } | null> => {
-      try {
-        return { value: await attempt() };
-      } catch (error) {
-        failures += 1;
-        if (failures === MAX_ATTEMPTS) throw error;
-        return null;
-      }
+    const tryAgain = (error: unknown): null => {
+      failures += 1;
+      if (failures === MAX_ATTEMPTS) throw error;
+      return null;
     };
-    return (await poll(tried, this.#parts.signal, what)).value;
+    return poll(() => attempt().catch(tryAgain), this.#parts.signal, what);
   }
 
   /** The voters once the committed configuration has the change; null before that. */

@@ -11,7 +11,7 @@ import {
   type StateReport,
   untilReady,
 } from "../cluster.js";
-import type { Subscription } from "rxjs";
+import { fromEvent, takeUntil } from "rxjs";
 import { tailEvents } from "../event-tail.js";
 import type { HttpClient } from "../http-client.js";
 import type { Terminal } from "../terminal.js";
@@ -34,7 +34,7 @@ interface CheckParts {
   readonly joiner: NodePlan;
   readonly client: HttpClient;
   readonly terminal: Terminal;
-  /** Aborted at the overall deadline, or by Ctrl-C. */
+  /** Aborted at the overall deadline, by Ctrl-C, and when the check has ended. */
   readonly signal: AbortSignal;
   readonly now: () => number;
 }
@@ -52,7 +52,6 @@ export class Check {
   /** The event trackers by node, including removed members. */
   readonly #trackers = new Map<string, GapTracker>();
   readonly #snapshots = new SnapshotWatch();
-  readonly #tails: Subscription[] = [];
 
   constructor(parts: CheckParts) {
     this.#parts = parts;
@@ -87,10 +86,6 @@ export class Check {
     this.#reportEvents();
   }
 
-  close(): void {
-    for (const tail of this.#tails) tail.unsubscribe();
-  }
-
   async #start(): Promise<void> {
     const { cluster, client, signal, now } = this.#parts;
     const startedAt = now();
@@ -114,15 +109,13 @@ export class Check {
     const { cluster, client, keys, signal, now, terminal } = this.#parts;
     const targets = cluster.members.map((member) => httpTarget(client, member));
     const acknowledgements = new Acknowledgements(now);
-    const stop = new AbortController();
     const startedAt = now();
     let hasFailedOver = false;
     const writing = writeAll(targets, {
-      keys: Infinity,
       // A few keys can all be written before the kill, and the failover ends only with a later write.
       isEnough: (begun) => begun >= keys && hasFailedOver,
       clients: CLIENTS,
-      signal: AbortSignal.any([signal, stop.signal]),
+      signal,
       now,
       onAcknowledged: (done, sentAtMs) => {
         if (done % 100 === 0) terminal.progress(`writing ${count(done)} of ${count(keys)}`);
@@ -130,27 +123,22 @@ export class Check {
       },
     });
     const failover = this.#failOver(acknowledgements, () => (hasFailedOver = true));
-    try {
-      const [written, { killed, killedTerm, writesBefore, failoverMs }] = await Promise.all([writing, failover]);
-      const elapsedMs = now() - startedAt;
-      const total = written.revisions.length;
-      this.#say(
-        "writes",
-        `${count(total)} acknowledged in ${duration(elapsedMs)} (${count(Math.round((total / elapsedMs) * 1000))} a second) through all nodes; ${written.retries.text}`,
-      );
-      this.#say(
-        "kills",
-        `1: ${killed.id}, leader of term ${killedTerm}, with SIGKILL after ${count(writesBefore)} writes`,
-      );
-      this.#say("failover", `${Math.round(failoverMs)} ms from the kill to the next acknowledged write`);
-      const leader = await poll(() => leaderOf(client, cluster.members), signal, "a leader");
-      await untilReady(client, killed, signal);
-      this.#say("restart", `${killed.id} is back and ready; ${leader.member.id} leads term ${leader.term}`);
-      return written;
-    } catch (error) {
-      stop.abort(error);
-      throw error;
-    }
+    const [written, { killed, killedTerm, writesBefore, failoverMs }] = await Promise.all([writing, failover]);
+    const elapsedMs = now() - startedAt;
+    const total = written.revisions.length;
+    this.#say(
+      "writes",
+      `${count(total)} acknowledged in ${duration(elapsedMs)} (${count(Math.round((total / elapsedMs) * 1000))} a second) through all nodes; ${written.retries.text}`,
+    );
+    this.#say(
+      "kills",
+      `1: ${killed.id}, leader of term ${killedTerm}, with SIGKILL after ${count(writesBefore)} writes`,
+    );
+    this.#say("failover", `${Math.round(failoverMs)} ms from the kill to the next acknowledged write`);
+    const leader = await poll(() => leaderOf(client, cluster.members), signal, "a leader");
+    await untilReady(client, killed, signal);
+    this.#say("restart", `${killed.id} is back and ready; ${leader.member.id} leads term ${leader.term}`);
+    return written;
   }
 
   async #failOver(acknowledgements: Acknowledgements, onFailedOver: () => void): Promise<Failover> {
@@ -172,14 +160,12 @@ export class Check {
   async #changeWhileWriting(first: number): Promise<WriteReport> {
     const { cluster, client, signal, now, joiner, terminal } = this.#parts;
     const targets: Target[] = this.#members.map((member) => httpTarget(client, member));
-    const stop = new AbortController();
     let isDone = false;
     const writing = writeAll(targets, {
       first,
-      keys: Infinity,
       isEnough: () => isDone,
       clients: CLIENTS_DURING_CHANGES,
-      signal: AbortSignal.any([signal, stop.signal]),
+      signal,
       now,
       onAcknowledged: (done) => {
         if (done % 100 === 0) terminal.progress(`changing members, ${count(done)} more writes`);
@@ -203,14 +189,9 @@ export class Check {
       }),
       joiner,
     ).finally(() => (isDone = true));
-    try {
-      const [written] = await Promise.all([writing, changing]);
-      this.#say("meanwhile", `${count(written.revisions.length)} more writes acknowledged; ${written.retries.text}`);
-      return written;
-    } catch (error) {
-      stop.abort(error);
-      throw error;
-    }
+    const [written] = await Promise.all([writing, changing]);
+    this.#say("meanwhile", `${count(written.revisions.length)} more writes acknowledged; ${written.retries.text}`);
+    return written;
   }
 
   async #change(changes: Changes, joiner: NodePlan): Promise<void> {
@@ -250,12 +231,7 @@ export class Check {
       onRead,
     });
     if (violations.length > 0)
-      throw new Error(
-        `${count(violations.length)} acknowledged writes were not read back:\n${violations
-          .slice(0, 10)
-          .map((v) => `  ${v}`)
-          .join("\n")}`,
-      );
+      throw listError(`${count(violations.length)} acknowledged writes were not read back`, violations);
     const elapsedMs = now() - startedAt;
     this.#say(
       "reads",
@@ -309,23 +285,17 @@ export class Check {
       "events",
       `${count(received)} received in ${runs.length} runs of ${trackers.length} nodes; gaps: ${problems.length}`,
     );
-    if (problems.length > 0)
-      throw new Error(
-        `the event streams have gaps:\n${problems
-          .slice(0, 10)
-          .map((p) => `  ${p}`)
-          .join("\n")}`,
-      );
+    if (problems.length > 0) throw listError("the event streams have gaps", problems);
   }
 
   #follow(member: NodePlan): void {
     const tracker = new GapTracker(member.id);
     this.#trackers.set(member.id, tracker);
-    const tail = tailEvents(member.url, "since=start").subscribe((item) => {
+    const items = tailEvents(member.url, "since=start").pipe(takeUntil(fromEvent(this.#parts.signal, "abort")));
+    items.subscribe((item) => {
       tracker.accept(item);
       this.#snapshots.accept(item);
     });
-    this.#tails.push(tail);
   }
 
   #say(what: string, text: string): void {
@@ -333,4 +303,9 @@ export class Check {
     terminal.progress("");
     terminal.line(`  ${terminal.style("bold", what.padEnd(9))}  ${text}`);
   }
+}
+
+/** Shows the first ten findings. */
+function listError(headline: string, findings: readonly string[]): Error {
+  return new Error([`${headline}:`, ...findings.slice(0, 10)].join("\n  "));
 }

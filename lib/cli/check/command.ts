@@ -1,17 +1,10 @@
 import { mkdtempSync, rmSync } from "node:fs";
 import { join } from "node:path";
-import type { CommandContext } from "../cluster-command.js";
+import type { ClusterFlags, CommandContext } from "../cluster-command.js";
 import { findFree, LocalCluster, makeFolder, planCluster, planJoiner, tailOf } from "../cluster.js";
 import { HttpClient } from "../http-client.js";
 import { EXIT, shortMessageOf } from "../terminal.js";
 import { Check } from "./check.js";
-
-interface CheckFlags {
-  /** The parent of the directory that this run makes for its data. */
-  readonly data: string;
-  readonly keys: number;
-  readonly deadlineS: number;
-}
 
 const SOCKETS_PER_NODE = 64;
 const REQUEST_TIMEOUT_MS = 15_000;
@@ -19,11 +12,11 @@ const EVENT_BUFFER = 262_144;
 const STOP_TIMEOUT_MS = 15_000;
 
 /**
- * `rxraft cluster --check`: resolves with the exit code. Leaves no process behind. Keeps data and logs if the check
- * fails.
+ * `rxraft cluster --check`: resolves with the exit code. Leaves no process behind. Makes a directory of its own inside
+ * `data`, and keeps it, with data and logs, if the check fails.
  */
 export async function runCheck(
-  { data, keys, deadlineS }: CheckFlags,
+  { data, keys, deadlineS }: ClusterFlags,
   { script, terminal, interrupt }: CommandContext,
 ): Promise<number> {
   makeFolder(data);
@@ -45,7 +38,8 @@ export async function runCheck(
   const cluster = new LocalCluster(members, script);
   const client = new HttpClient(SOCKETS_PER_NODE, REQUEST_TIMEOUT_MS);
   const deadline = AbortSignal.timeout(deadlineS * 1000);
-  const signal = AbortSignal.any([interrupt, deadline]);
+  const ended = new AbortController();
+  const signal = AbortSignal.any([interrupt, deadline, ended.signal]);
   const startedAt = performance.now();
   terminal.line(`rxraft check: three processes, fresh data in ${directory}`);
   const check = new Check({ keys, cluster, joiner, client, terminal, signal, now: () => performance.now() });
@@ -73,7 +67,7 @@ export async function runCheck(
     terminal.line(`data and logs are kept in ${directory}`);
     return EXIT.failed;
   } finally {
-    check.close();
+    ended.abort();
     client.close();
     await cluster.kill();
   }

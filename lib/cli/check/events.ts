@@ -2,9 +2,7 @@ import type { TailItem } from "../event-tail.js";
 
 /** The received events of one run of a node. */
 export interface RunRecord {
-  readonly nodeId: string;
   readonly runId: string;
-  readonly received: number;
   /** The last `seq` seen. */
   readonly last: number;
   /** The kind of the last event. */
@@ -16,7 +14,7 @@ export interface RunRecord {
  * checked, since a killed node can't send its last events.
  */
 export class GapTracker {
-  readonly #runs = new Map<string, { received: number; last: number; lastType: string }>();
+  readonly #runs = new Map<string, RunRecord>();
   /** Gaps and duplicates, in sentences. */
   readonly problems: string[] = [];
   received = 0;
@@ -26,22 +24,16 @@ export class GapTracker {
   accept(item: TailItem): void {
     const { runId, type } = item;
     const seq = item.type === "EventsMissed" ? item.to : item.seq;
-    const run = this.#runs.get(runId) ?? { received: 0, last: 0, lastType: "" };
-    this.#runs.set(runId, run);
+    const last = this.#runs.get(runId)?.last ?? 0;
     if (type === "EventsMissed")
-      this.problems.push(`node ${this.nodeId}, run ${runId}: events ${run.last + 1}–${seq} were reported as missed`);
-    else if (seq !== run.last + 1)
-      this.problems.push(`node ${this.nodeId}, run ${runId}: event ${seq} came after ${run.last}`);
-    if (type !== "EventsMissed") {
-      run.received += 1;
-      this.received += 1;
-    }
-    run.last = seq;
-    run.lastType = type;
+      this.problems.push(`node ${this.nodeId}, run ${runId}: events ${last + 1}–${seq} were reported as missed`);
+    else if (seq !== last + 1) this.problems.push(`node ${this.nodeId}, run ${runId}: event ${seq} came after ${last}`);
+    if (type !== "EventsMissed") this.received += 1;
+    this.#runs.set(runId, { runId, last: seq, lastType: type });
   }
 
   get runs(): readonly RunRecord[] {
-    return [...this.#runs].map(([runId, run]) => ({ nodeId: this.nodeId, runId, ...run }));
+    return [...this.#runs.values()];
   }
 
   /** The run that the latest event belongs to. */

@@ -1,15 +1,15 @@
+import { filter, firstValueFrom, Subject } from "rxjs";
 import { systemClock } from "../../base/ports.js";
 import { pause } from "../../base/waits.js";
 import type { NodePlan } from "../cluster.js";
 import type { HttpClient, HttpReply } from "../http-client.js";
+import { shortMessageOf } from "../terminal.js";
 
 interface WriterOptions {
   /** The number of the first key. Default 0. */
   readonly first?: number;
-  /** The maximum number of keys. */
-  readonly keys: number;
-  /** Called before each key. Writing ends when it returns true. Default: never. */
-  readonly isEnough?: (begun: number) => boolean;
+  /** Called before each key. Writing ends when it returns true. */
+  readonly isEnough: (begun: number) => boolean;
   /** Requests in progress at once. */
   readonly clients: number;
   readonly signal: AbortSignal;
@@ -17,7 +17,7 @@ interface WriterOptions {
    * Called after each acknowledgement, with the number of acknowledgements so far and the time (by `now`) at which the
    * request was sent.
    */
-  readonly onAcknowledged: (count: number, sentAtMs: number, node: string) => void;
+  readonly onAcknowledged: (count: number, sentAtMs: number) => void;
   readonly now: () => number;
 }
 
@@ -45,34 +45,29 @@ export function valueOf(number: number): string {
  */
 export async function writeAll(targets: readonly Target[], options: WriterOptions): Promise<WriteReport> {
   const revisions: number[] = [];
-  const { first = 0, keys, isEnough = () => false } = options;
+  const { first = 0, isEnough, signal } = options;
   let next = 0;
   let acknowledged = 0;
   const retries = new Retries();
   const client = async (): Promise<void> => {
-    while (next < keys && !isEnough(next)) {
+    while (!isEnough(next)) {
       const at = next++;
       revisions[at] = await write(first + at);
     }
   };
   const write = async (number: number): Promise<number> => {
-    for (let attempt = 0; ; attempt += 1) {
-      options.signal.throwIfAborted();
+    const { reply, target, sentAtMs } = await retries.untilAnswered(signal, async (attempt) => {
       const target = targets[(number + attempt) % targets.length];
       if (target === undefined) throw new Error("there is no node to write to");
       const sentAtMs = options.now();
-      const outcome = await target.put(keyOf(number), valueOf(number));
-      if (outcome.type === "answered") {
-        const { status, body } = outcome.reply;
-        if (status !== 200 && status !== 201)
-          throw new Error(`node ${target.id} refused to write ${keyOf(number)}: ${status} ${body.toString().trim()}`);
-        acknowledged += 1;
-        options.onAcknowledged(acknowledged, sentAtMs, target.id);
-        return (JSON.parse(body.toString()) as { revision: number }).revision;
-      }
-      retries.note(outcome.why);
-      await backOff(attempt + 1);
-    }
+      return { target, sentAtMs, ...(await target.put(keyOf(number), valueOf(number))) };
+    });
+    const { status, body } = reply;
+    if (status !== 200 && status !== 201)
+      throw new Error(`node ${target.id} refused to write ${keyOf(number)}: ${status} ${body.toString().trim()}`);
+    acknowledged += 1;
+    options.onAcknowledged(acknowledged, sentAtMs);
+    return (JSON.parse(body.toString()) as { revision: number }).revision;
   };
   await Promise.all(Array.from({ length: options.clients }, client));
   return { revisions, retries };
@@ -102,24 +97,11 @@ export async function verifyAll(
   let reads = 0;
   const retries = new Retries();
   const read = async (target: Target, number: number, revision: number): Promise<void> => {
-    for (let attempt = 0; ; attempt += 1) {
-      options.signal.throwIfAborted();
-      const outcome = await target.get(keyOf(number));
-      if (outcome.type === "answered") {
-        const violation = violationOf(
-          outcome.reply.status,
-          outcome.reply.body.toString(),
-          outcome.reply.headers.etag,
-          number,
-          revision,
-        );
-        if (violation !== null) violations.push(`node ${target.id}, ${keyOf(number)}: ${violation}`);
-        reads += 1;
-        return options.onRead(reads);
-      }
-      retries.note(outcome.why);
-      await backOff(attempt + 1);
-    }
+    const { reply } = await retries.untilAnswered(options.signal, () => target.get(keyOf(number)));
+    const violation = violationOf(reply, number, revision);
+    if (violation !== null) violations.push(`node ${target.id}, ${keyOf(number)}: ${violation}`);
+    reads += 1;
+    options.onRead(reads);
   };
   const readAll = async (target: Target): Promise<void> => {
     let next = 0;
@@ -137,13 +119,8 @@ export async function verifyAll(
  * A repeated write may have been executed after the acknowledged one. Then the value is the same, and the revision is
  * later.
  */
-function violationOf(
-  status: number,
-  value: string,
-  etag: string | undefined,
-  number: number,
-  revision: number,
-): string | null {
+function violationOf({ status, body, headers: { etag } }: HttpReply, number: number, revision: number): string | null {
+  const value = body.toString();
   if (status === 404) return `acknowledged at revision ${revision}, but missing`;
   if (status !== 200) return `the read was answered with ${status} ${value.trim()}`;
   if (value !== valueOf(number))
@@ -184,19 +161,26 @@ async function outcomeOf(sent: Promise<HttpReply>): Promise<Outcome> {
     const { error } = JSON.parse(reply.body.toString()) as { error: { code: string } };
     return { type: "retry", why: `${reply.status} ${error.code}` };
   } catch (error) {
-    return {
-      type: "retry",
-      why: (error as { code?: string }).code ?? (error instanceof Error ? error.message : String(error)),
-    };
+    return { type: "retry", why: (error as { code?: string }).code ?? shortMessageOf(error) };
   }
 }
 
-/** Counts repeated requests by reason. */
+/** Repeats requests, and counts the repetitions by reason. */
 class Retries {
   readonly #counts = new Map<string, number>();
 
-  note(why: string): void {
-    this.#counts.set(why, (this.#counts.get(why) ?? 0) + 1);
+  /** Waits a little longer after each failed attempt: 10 to 100 ms. @throws the reason of the signal. */
+  async untilAnswered<T extends Outcome>(
+    signal: AbortSignal,
+    send: (attempt: number) => Promise<T>,
+  ): Promise<T & { readonly type: "answered" }> {
+    for (let attempt = 0; ; attempt += 1) {
+      signal.throwIfAborted();
+      const outcome = await send(attempt);
+      if (outcome.type === "answered") return outcome as T & { readonly type: "answered" };
+      this.#counts.set(outcome.why, (this.#counts.get(outcome.why) ?? 0) + 1);
+      await pause(Math.min(100, 10 * (attempt + 1)), systemClock);
+    }
   }
 
   /** `12 sent again (10 × ECONNREFUSED, 2 × 504 timeout)`. */
@@ -205,11 +189,6 @@ class Retries {
     const reasons = [...this.#counts].sort(([, a], [, b]) => b - a).map(([why, count]) => `${count} × ${why}`);
     return `${total} sent again${total === 0 ? "" : ` (${reasons.join(", ")})`}`;
   }
-}
-
-/** Waits a little longer after each failed attempt: 10 to 100 ms. */
-async function backOff(attempt: number): Promise<void> {
-  await pause(Math.min(100, 10 * attempt), systemClock);
 }
 
 /** The result of killing the leader. */
@@ -227,7 +206,7 @@ export interface Failover {
  */
 export class Acknowledgements {
   #count = 0;
-  #waiting: { isMet: (count: number, sentAtMs: number) => boolean; resolve: (atMs: number) => void }[] = [];
+  readonly #noted = new Subject<{ readonly count: number; readonly sentAtMs: number; readonly atMs: number }>();
 
   constructor(readonly now: () => number) {}
 
@@ -237,23 +216,16 @@ export class Acknowledgements {
 
   note(count: number, sentAtMs: number): void {
     this.#count = count;
-    const met = this.#waiting.filter(({ isMet }) => isMet(count, sentAtMs));
-    if (met.length === 0) return;
-    this.#waiting = this.#waiting.filter((waiting) => !met.includes(waiting));
-    for (const { resolve } of met) resolve(this.now());
+    this.#noted.next({ count, sentAtMs, atMs: this.now() });
   }
 
   /** Resolves with the time once this many writes are acknowledged. */
-  reached(count: number): Promise<number> {
-    return this.#when((now) => now >= count);
+  async reached(count: number): Promise<number> {
+    return (await firstValueFrom(this.#noted.pipe(filter((each) => each.count >= count)))).atMs;
   }
 
   /** Resolves with the time of the first acknowledgement of a write that was sent after `momentMs`. */
-  sentAfter(momentMs: number): Promise<number> {
-    return this.#when((_, sentAtMs) => sentAtMs > momentMs);
-  }
-
-  #when(isMet: (count: number, sentAtMs: number) => boolean): Promise<number> {
-    return new Promise((resolve) => this.#waiting.push({ isMet, resolve }));
+  async sentAfter(momentMs: number): Promise<number> {
+    return (await firstValueFrom(this.#noted.pipe(filter(({ sentAtMs }) => sentAtMs > momentMs)))).atMs;
   }
 }

@@ -37,7 +37,6 @@ describe("writeAll", () => {
     const targets = store.targets.slice(0, 1);
     const report = await writeAll(targets, {
       first: 100,
-      keys: Infinity,
       isEnough: () => store.writes.size >= 10,
       clients: 1,
       signal: new AbortController().signal,
@@ -179,7 +178,8 @@ function write(
   signal = new AbortController().signal,
   clients = 4,
 ): Promise<WriteReport> {
-  return writeAll(store.targets, { keys, clients, signal, now: () => 0, onAcknowledged: () => undefined });
+  const isEnough = (begun: number): boolean => begun >= keys;
+  return writeAll(store.targets, { isEnough, clients, signal, now: () => 0, onAcknowledged: () => undefined });
 }
 
 function verify(store: FakeStore, written: WriteReport): Promise<VerifyReport> {
@@ -206,10 +206,10 @@ describe("GapTracker", () => {
     expect(tracker.problems).toEqual([]);
     expect(tracker.received).toBe(5);
     expect(tracker.runs).toMatchObject([
-      { runId: "r1", received: 2, last: 2 },
-      { runId: "r2", received: 3, last: 3 },
+      { runId: "r1", last: 2 },
+      { runId: "r2", last: 3 },
     ]);
-    expect(tracker.latest).toMatchObject({ nodeId: "a", runId: "r2", lastType: "CommitAdvanced" });
+    expect(tracker.latest).toMatchObject({ runId: "r2", lastType: "CommitAdvanced" });
   });
 
   it.each([
