@@ -1,3 +1,4 @@
+import { once } from "node:events";
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from "node:http";
 import { Server as HttpsServer, type ServerOptions } from "node:https";
 import type { AddressInfo, Socket } from "node:net";
@@ -8,7 +9,7 @@ import type { Connections } from "../../ops/http/connections.js";
 import { BODY_STEP_BYTES, HttpProblem, type OpsRequest } from "../../ops/http/exchange.js";
 import { type OpsOptions, OpsService } from "../../ops/http/handler.js";
 import { AdmissionControl, DEFAULT_OPS_LIMITS, type OpsLimits, resolveLimits } from "../../ops/http/limits.js";
-import { isLoopback } from "../../base/address.js";
+import { type Address, isLoopback } from "../../base/address.js";
 import type { KeyExpiry } from "./key-expiry.js";
 import { KV_LIMITS, type KvMachine } from "./kv-machine.js";
 import { kvRoutes } from "./kv-routes.js";
@@ -129,17 +130,13 @@ export class HttpService {
   /**
    * Begins to serve. Resolves with the address; port 0 takes any free port. Rejects when the address is not available.
    */
-  listen(host: string, port: number): Promise<{ readonly host: string; readonly port: number }> {
-    return new Promise((resolve, reject) => {
-      this.#server.once("error", reject);
-      // Without `exclusive`, workers of `node:cluster` would share the port, and a client would reach a random node.
-      this.#server.listen({ host, port, exclusive: true, backlog: BACKLOG }, () => {
-        // A failed `accept` must not end the process.
-        this.#server.off("error", reject).on("error", (error) => this.ops.onError(error, "accept"));
-        const { address, port: actual } = this.#server.address() as AddressInfo; // only Unix sockets give a string
-        resolve({ host: address, port: actual });
-      });
-    });
+  async listen(host: string, port: number): Promise<Address> {
+    // Without `exclusive`, workers of `node:cluster` would share the port, and a client would reach a random node.
+    await once(this.#server.listen({ host, port, exclusive: true, backlog: BACKLOG }), "listening");
+    // A failed `accept` must not end the process.
+    this.#server.on("error", (error) => this.ops.onError(error, "accept"));
+    const { address, port: actual } = this.#server.address() as AddressInfo; // only Unix sockets give a string
+    return { host: address, port: actual };
   }
 
   /**

@@ -274,7 +274,15 @@ export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvA
 
   /** @throws {Error} when the chunks are not a valid snapshot; the state does not change then. */
   async restore(chunks: AsyncIterable<Uint8Array>): Promise<void> {
-    const { index, entries, tables } = await decodeSnapshot(chunks);
+    this.#load(await decodeSnapshot(chunks));
+    this.locksChanged.next();
+  }
+
+  reset(): void {
+    this.#load({ index: 0, entries: new BTree(), tables: undefined });
+  }
+
+  #load({ index, entries, tables }: Awaited<ReturnType<typeof decodeSnapshot>>): void {
     this.#coordination = new CoordinationTables(tables);
     this.#entries = entries;
     this.#index = index;
@@ -283,23 +291,7 @@ export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvA
     this.#now = tables?.expiry?.now ?? 0;
     this.timers.restore((tables?.expiry?.keys ?? []).map(([key, time]) => timerOf(key, time)));
     this.coordinationEvents.noteLoaded();
-    this.#beginHistory();
-    this.locksChanged.next();
-  }
-
-  reset(): void {
-    this.#coordination = new CoordinationTables();
-    this.#entries = new BTree();
-    this.#index = 0;
-    this.#bytes = 0;
-    this.#now = 0;
-    this.timers.restore([]);
-    this.coordinationEvents.noteLoaded();
-    this.#beginHistory();
-  }
-
-  #beginHistory(): void {
-    this.#history = new ChangeHistory(this.#index);
+    this.#history = new ChangeHistory(index);
     this.keysChanged.next();
   }
 
@@ -473,7 +465,7 @@ function expectationProblem(expect: unknown): string | null {
   if (!Array.isArray(expect)) return "the expectation is neither absent, present nor a list of revisions";
   if (expect.length === 0 || expect.length > KV_LIMITS.maxExpectedRevisions)
     return `an expectation has ${expect.length} revisions; allowed: 1–${KV_LIMITS.maxExpectedRevisions}`;
-  return expect.every(isRevision) ? null : "an expected revision is not a positive integer";
+  return expect.every((each) => isCount(each) && each > 0) ? null : "an expected revision is not a positive integer";
 }
 
 function listProblem(query: Readonly<Record<string, unknown>>): string | null {
@@ -494,8 +486,4 @@ export function prefixProblem(prefix: unknown): string | null {
 function textProblem(text: string, name: string): string | null {
   if (/\p{Cc}/u.test(text)) return `${name} has control characters`;
   return /\p{Surrogate}/u.test(text) ? `${name} is not well-formed Unicode` : null;
-}
-
-function isRevision(value: unknown): boolean {
-  return typeof value === "number" && Number.isSafeInteger(value) && value > 0;
 }

@@ -1,3 +1,4 @@
+import { toBase64 } from "../../base/base64.js";
 import type { Outgoing } from "../../ops/http/messages.js";
 
 /** A value up to this size costs a watcher no more than the buffer of its socket does. */
@@ -21,7 +22,7 @@ export class ValueWriter {
 
   /** Writes the value between two texts. */
   write(outgoing: Outgoing, before: string, value: Uint8Array, after: string): void {
-    if (value.length <= SMALL_BYTES) return void outgoing.write(before + base64Of(value) + after);
+    if (value.length <= SMALL_BYTES) return void outgoing.write(before + toBase64(value) + after);
     const { text, readers } = this.#unread.get(value) ?? this.#add(value);
     const leave = (): void => {
       outgoing.off("close", leave);
@@ -35,7 +36,7 @@ export class ValueWriter {
   }
 
   #add(value: Uint8Array): Unread {
-    const added = { text: Buffer.from(base64Of(value), "latin1"), readers: new Set<Outgoing>() };
+    const added = { text: Buffer.from(toBase64(value), "latin1"), readers: new Set<Outgoing>() };
     this.#bytes += added.text.length + value.length;
     for (const [oldest, { readers }] of this.#unread) {
       if (this.#bytes <= this.maxBytes) break;
@@ -51,8 +52,4 @@ export class ValueWriter {
     this.#bytes -= (this.#unread.get(value) as Unread).text.length + value.length;
     this.#unread.delete(value);
   }
-}
-
-function base64Of(value: Uint8Array): string {
-  return Buffer.from(value.buffer, value.byteOffset, value.length).toString("base64");
 }
