@@ -40,7 +40,7 @@ export class Dashboard {
     exchange.set("Content-Security-Policy", policy);
     exchange.set("Cache-Control", "no-store");
     exchange.set("X-Content-Type-Options", "nosniff");
-    exchange.text("text/html; charset=utf-8", takesGzip ? compressed : plain);
+    exchange.respond(200, "text/html; charset=utf-8", takesGzip ? compressed : plain);
   }
 }
 

@@ -24,12 +24,8 @@ import type { Incoming, Outgoing } from "./messages.js";
  */
 const DISCARD_MS = 500;
 
-/** Compression, or the buffer of a proxy, would hold the first bytes back. */
-const UNBUFFERED_JSON = {
-  "Content-Type": "application/json",
-  "Cache-Control": "no-store, no-transform",
-  "X-Accel-Buffering": "no",
-};
+/** For a response that is sent bit by bit. Compression, or the buffer of a proxy, would hold its bytes back. */
+export const UNBUFFERED = { "Cache-Control": "no-store, no-transform", "X-Accel-Buffering": "no" };
 
 /** The time limit of a body begins anew after this many bytes. So a slow link gets through, but a trickle does not. */
 export const BODY_STEP_BYTES = 16 << 10;
@@ -114,17 +110,12 @@ export class Exchange {
 
   /** Responds with a value as JSON. */
   json(value: unknown, status = 200): void {
-    this.#respond(status, "application/json", JSON.stringify(value));
+    this.respond(status, "application/json", JSON.stringify(value));
   }
 
   /** Responds with bytes. */
   bytes(value: Uint8Array): void {
-    this.#respond(200, "application/octet-stream", value);
-  }
-
-  /** Responds with a text of the given content type. */
-  text(type: string, value: string | Uint8Array, status = 200): void {
-    this.#respond(status, type, value);
+    this.respond(200, "application/octet-stream", value);
   }
 
   /** Responds without a body. */
@@ -141,7 +132,7 @@ export class Exchange {
     outgoing.socket?.setTimeout(0);
     const timer = setInterval(() => {
       if (!outgoing.headersSent) {
-        outgoing.writeHead(200, { ...this.#headers, ...UNBUFFERED_JSON });
+        outgoing.writeHead(200, { ...this.#headers, "Content-Type": "application/json", ...UNBUFFERED });
         this.#hasBegunEarly = true;
       }
       if (this.#isAwaited && !outgoing.writableNeedDrain) outgoing.write("\n");
@@ -158,10 +149,11 @@ export class Exchange {
   refuse(problem: HttpProblem): void {
     if ((this.outgoing.headersSent && !this.#isAwaited) || this.outgoing.destroyed) return;
     for (const [name, value] of Object.entries(problem.headers)) this.set(name, value);
-    this.#respond(problem.status, "application/json", problem.body);
+    this.respond(problem.status, "application/json", problem.body);
   }
 
-  #respond(status: number, type: string, body: string | Uint8Array): void {
+  /** Responds with a body of the given content type. */
+  respond(status: number, type: string, body: string | Uint8Array): void {
     if (this.#isAwaited) return void this.outgoing.end(body);
     this.set("Content-Type", type);
     this.bodyBytes = Buffer.byteLength(body);
@@ -324,13 +316,18 @@ export function choiceParam<T extends string>(
   return choice;
 }
 
-/** @throws {HttpProblem} 400 when the parameter is not an integer from 1 to `max`. */
-export function countParam(params: ReadonlyMap<string, string>, name: string, fallback: number, max: number): number {
+/** @throws {HttpProblem} 400 when the parameter is not an integer from `min` to `max`. */
+export function countParam(
+  params: ReadonlyMap<string, string>,
+  name: string,
+  fallback: number,
+  max: number,
+  min = 1,
+): number {
   const text = params.get(name) ?? String(fallback);
-  const value = /^\d{1,15}$/.test(text) ? Number(text) : 0;
-  if (value < 1 || value > max)
-    throw badParameter(`${name} is ${JSON.stringify(text)}; allowed: an integer from 1 to ${max}`);
-  return value;
+  const value = /^\d{1,16}$/.test(text) ? Number(text) : NaN;
+  if (value >= min && value <= max) return value;
+  throw badParameter(`${name} is ${JSON.stringify(text)}; allowed: an integer from ${min} to ${max}`);
 }
 
 /** The query parameters that choose the consistency of a read. */

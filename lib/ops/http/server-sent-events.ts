@@ -1,5 +1,5 @@
 /** How the streams of events, of transitions and of keys begin and end, so that an `EventSource` can resume them. */
-import type { Exchange, HttpProblem } from "./exchange.js";
+import { type Exchange, type HttpProblem, UNBUFFERED } from "./exchange.js";
 import type { Outgoing } from "./messages.js";
 
 /**
@@ -8,11 +8,7 @@ import type { Outgoing } from "./messages.js";
  */
 export function beginEvents(outgoing: Outgoing, id: string, retryMs: number): void {
   outgoing.shouldKeepAlive = false;
-  outgoing.writeHead(200, {
-    "Content-Type": "text/event-stream",
-    "Cache-Control": "no-store, no-transform", // compression would hold events back
-    "X-Accel-Buffering": "no",
-  });
+  outgoing.writeHead(200, { "Content-Type": "text/event-stream", ...UNBUFFERED });
   outgoing.write(`id: ${id}\nretry: ${retryMs}\n\n`);
 }
 

@@ -17,7 +17,15 @@ import { retryUntil } from "../../../store/coordination/retrying.js";
 import { secureRandom } from "../../../store/coordination/clock-and-random.js";
 import { claimantText } from "../../../events/words.js";
 import type { Rights } from "../../../remote/member/rights.js";
-import { badParameter, choiceParam, decodePercent, type Exchange, HttpProblem, paramsOf } from "../exchange.js";
+import {
+  badParameter,
+  choiceParam,
+  countParam,
+  decodePercent,
+  type Exchange,
+  HttpProblem,
+  paramsOf,
+} from "../exchange.js";
 import { DEFAULT_OPS_LIMITS } from "../limits.js";
 import type { StoreRoutes } from "./routes.js";
 
@@ -40,11 +48,11 @@ export async function putClaim(
   if (Number(exchange.header("content-length")) > 0)
     throw badParameter("this resource takes no body; put the parameters into the query, such as ?claim=…&ttlMs=10000");
   const params = paramsOf(exchange.query, ["claim", "ttlMs", "waitMs", "token", "queue", "owner", "name"]);
-  const token = params.has("token") ? { token: numberParam(params, "token", 0, 1, Number.MAX_SAFE_INTEGER) } : {};
-  const ttlMs = numberParam(params, "ttlMs", TTL_MS.default, TTL_MS.min, TTL_MS.max);
+  const token = params.has("token") ? { token: countParam(params, "token", 0, Number.MAX_SAFE_INTEGER) } : {};
+  const ttlMs = countParam(params, "ttlMs", TTL_MS.default, TTL_MS.max, TTL_MS.min);
   const isTry = choiceParam(params, "queue", ["true", "false"], "true") === "false";
   const request: ClaimRequest = { ...claimOf(encodedName, params), ...token, ttlMs, isTry };
-  const waitMs = numberParam(params, "waitMs", 0, 0, MAX_WAIT_MS);
+  const waitMs = countParam(params, "waitMs", 0, MAX_WAIT_MS, 0);
   const owner = params.get("owner") ?? exchange.incoming.socket.remoteAddress ?? "a client";
   if (!isName(owner)) throw badParameter(`owner must have 1 to ${MAX_NAME} characters`);
   const coordinator = routes.service.coordinatorFor(request.name, { owner }, rights);
@@ -128,18 +136,4 @@ function claimOf(encodedName: string | null, params: ReadonlyMap<string, string>
   if (!isName(name)) throw new HttpProblem(400, "bad_name", `the name of a lock must have 1 to ${MAX_NAME} characters`);
   if (!isSecret(id)) throw badParameter(`claim must be ${SECRET_RULE}; whoever guesses it can release the lock`);
   return { name, id };
-}
-
-/** @throws {HttpProblem} 400 */
-function numberParam(
-  params: ReadonlyMap<string, string>,
-  name: string,
-  fallback: number,
-  min: number,
-  max: number,
-): number {
-  const text = params.get(name) ?? String(fallback);
-  const value = /^\d{1,16}$/.test(text) ? Number(text) : NaN;
-  if (value >= min && value <= max) return value;
-  throw badParameter(`${name} is ${JSON.stringify(text)}; allowed: an integer from ${min} to ${max}`);
 }

@@ -3,7 +3,7 @@ import { isCaller, isFollowing } from "../../../remote/member/calls.js";
 import type { Following } from "../../../remote/member/protocol.js";
 import type { Rights } from "../../../remote/member/rights.js";
 import type { OpenStream } from "../../../remote/member/service.js";
-import { badParameter, type Exchange, HttpProblem, paramsOf } from "../exchange.js";
+import { badParameter, type Exchange, HttpProblem, paramsOf, UNBUFFERED } from "../exchange.js";
 import { readShortRequest } from "./calls-route.js";
 import { EventSink } from "./event-sink.js";
 import type { StoreRoutes } from "./routes.js";
@@ -23,11 +23,7 @@ export function openStream(
   const stopLingering = lingering.add(exchange, () => stream.end(new TransportError("the member's server is closing")));
   outgoing.shouldKeepAlive = false;
   outgoing.socket?.setTimeout(0); // the stream has its own limits
-  outgoing.writeHead(200, {
-    "Content-Type": "text/event-stream",
-    "Cache-Control": "no-store, no-transform", // compression would hold frames back
-    "X-Accel-Buffering": "no",
-  });
+  outgoing.writeHead(200, { "Content-Type": "text/event-stream", ...UNBUFFERED });
 }
 
 /** `POST /stream`: a stream that also carries queries. Their list is too long for a URL. */
