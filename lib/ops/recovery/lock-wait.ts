@@ -1,6 +1,5 @@
 /** How long a new history grants no lock. `coordination/wait-after-recovery.ts` does the waiting. */
-import { whole } from "../../base/check.js";
-import { ConfigError, EncodingError } from "../../base/errors.js";
+import { EncodingError } from "../../base/errors.js";
 import { msgpackCodec } from "../../base/codec/index.js";
 import { TTL_MS } from "../../store/coordination/claim.js";
 import { type CoordinationView, isCoordinationCommand } from "../../store/coordination/tables.js";
@@ -9,14 +8,6 @@ import type { Entry } from "../../core/entry.js";
 import { sessionCodec } from "../../store/sessions/session-codec.js";
 
 export type PlannedWait = Omit<LockWait, "afterIndex">;
-
-const OPTION = whole({ min: 0, max: TTL_MS.max }, undefined);
-
-/** @throws {ConfigError} */
-export function checkLockWait(value: unknown): void {
-  if (value === undefined || OPTION.accepts(value)) return;
-  throw new ConfigError([{ option: "lockWaitMs", value, allowed: OPTION.allowed }]);
-}
 
 /** @returns the wait, and the lines that tell the operator of it. */
 export function planLockWait(

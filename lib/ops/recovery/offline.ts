@@ -1,7 +1,7 @@
 import { join } from "node:path";
 import { isDeepStrictEqual } from "node:util";
 import { addressProblems } from "../../base/address.js";
-import { refuseUnknownOptions } from "../../base/check.js";
+import { anything, callback, checked, rule, whole } from "../../base/check.js";
 import { isCheckpoint } from "../../base/checkpoint.js";
 import { ConfigError, CorruptLogError, StorageError } from "../../base/errors.js";
 import { type PeersOption, withParsedPeers } from "../../base/peers-option.js";
@@ -31,9 +31,10 @@ import { IDENTITY_FILE, randomIncarnation, readIdentity, writeMove } from "../..
 import { prepareReplacement } from "../../node/storage/file/replacement.js";
 import { lastConfigurationOf } from "../../node/storage/log-summary.js";
 import { userPath } from "../../node/storage/user-path.js";
+import { TTL_MS } from "../../store/coordination/claim.js";
 import { openBackup } from "./backup.js";
 import { nextHistoryStart } from "./history-start.js";
-import { checkLockWait, longestTtlInLog, longestTtlOf, planLockWait } from "./lock-wait.js";
+import { longestTtlInLog, longestTtlOf, planLockWait } from "./lock-wait.js";
 import { claimsInSnapshot } from "./snapshot-claims.js";
 
 /** The log is copied in parts of this size. */
@@ -55,6 +56,16 @@ export interface NewHistoryOptions extends RecoveryOptions {
   readonly lockWaitMs?: number | undefined;
 }
 
+const RECOVERY_OPTIONS = { confirm: callback<Required<RecoveryOptions>["confirm"]>(() => true) };
+const NEW_HISTORY_OPTIONS = { ...RECOVERY_OPTIONS, lockWaitMs: whole({ min: 0, max: TTL_MS.max }, undefined) };
+const RESTORE_OPTIONS = {
+  id: anything(undefined),
+  peers: anything(undefined),
+  dataDir: anything(undefined),
+  clusterId: rule("1–64 of A–Z a–z 0–9 . _ -", (value) => typeof value === "string" && isValidId(value), "rxraft"),
+  ...NEW_HISTORY_OPTIONS,
+};
+
 /**
  * Updates the members' addresses in the data directory of a stopped node. Call it on every node with the same
  * addresses. No data is lost. Unlisted members keep their addresses. Any `metadata` is merged into the member's
@@ -67,8 +78,7 @@ export async function recoverAddresses(
   addresses: Readonly<Record<NodeId, string | Pick<NodeInfo, "address" | "metadata">>>,
   options: RecoveryOptions = {},
 ): Promise<boolean> {
-  refuseUnknownOptions(options, ["confirm"]);
-  const confirm = confirmOf(options);
+  const { confirm } = checked(options, RECOVERY_OPTIONS);
   const given = checkedNodes("addresses", addresses);
   dataDir = userPath("dataDir", dataDir);
   const identity = await ownerOf(dataDir);
@@ -140,9 +150,7 @@ function addressChange(before: NodeInfo | undefined, after: NodeInfo | undefined
  * @throws {CorruptLogError} if data of this node is damaged, and neither its snapshot nor its log replaces it.
  */
 export async function recoverLostMajority(dataDir: string, options: NewHistoryOptions = {}): Promise<boolean> {
-  refuseUnknownOptions(options, ["confirm", "lockWaitMs"]);
-  checkLockWait(options.lockWaitMs);
-  const confirm = confirmOf(options);
+  const { confirm, lockWaitMs } = checked(options, NEW_HISTORY_OPTIONS);
   dataDir = userPath("dataDir", dataDir);
   const identity = await ownerOf(dataDir);
   const { nodeId: id } = identity;
@@ -150,7 +158,7 @@ export async function recoverLostMajority(dataDir: string, options: NewHistoryOp
     const old = withMove(lastConfiguration(dataDir, state), state.move ?? null);
     if (!Object.hasOwn(old.nodes, id))
       throw new StorageError("recover", `the log of ${id} does not list ${id} as a member; use another node's data`);
-    const locks = planLockWait(options.lockWaitMs, await longestTtlIn(storage, state));
+    const locks = planLockWait(lockWaitMs, await longestTtlIn(storage, state));
     const statement = [
       `Node ${id} in ${dataDir} begins a new history as the only voter.`,
       `Its log ends with entry ${state.lastLog.index} of term ${state.lastLog.term}.`,
@@ -265,10 +273,8 @@ export interface RestoreOptions extends NewHistoryOptions {
  * @throws {ConfigError} if an option is wrong.
  */
 export async function restoreBackup(file: string, options: RestoreOptions): Promise<boolean> {
-  refuseUnknownOptions(options, ["id", "peers", "dataDir", "clusterId", "confirm", "lockWaitMs"]);
-  checkLockWait(options.lockWaitMs);
-  const { id, peers, clusterId = "rxraft" } = withParsedPeers(options);
-  const confirm = confirmOf(options);
+  const { clusterId, confirm, lockWaitMs } = checked(options, RESTORE_OPTIONS);
+  const { id, peers } = withParsedPeers(options);
   const dataDir = userPath("dataDir", options.dataDir);
   file = userPath("file", file);
   const nodes = checkedNodes("peers", peers);
@@ -277,13 +283,12 @@ export async function restoreBackup(file: string, options: RestoreOptions): Prom
     const allowed = `"${first}", the id that sorts first among the peers. Restore the backup only there, and start the other nodes with empty directories`;
     throw new ConfigError([{ option: "id", value: id, allowed }]);
   }
-  if (typeof clusterId !== "string" || !isValidId(clusterId))
-    throw new ConfigError([{ option: "clusterId", value: clusterId, allowed: "1–64 of A–Z a–z 0–9 . _ -" }]);
+
   const owner = await readIdentity(join(dataDir, IDENTITY_FILE));
   if (owner !== null) await withStorage(dataDir, owner, async (_, state) => requireEmpty(dataDir, state));
   const { info, agreedFormat, clusterId: savedId, ancestry, state: chunks } = await openBackup(file);
   const versions = { machine: 0, format: Math.min(FORMAT, agreedFormat) };
-  const locks = planLockWait(options.lockWaitMs, longestTtlOf(await claimsInSnapshot(chunks())));
+  const locks = planLockWait(lockWaitMs, longestTtlOf(await claimsInSnapshot(chunks())));
   const { last, takenAt } = info;
   const statement = [
     `Node ${id} in ${dataDir} begins a new cluster with the state of ${file}.`,
@@ -367,11 +372,6 @@ function howOthersJoin(learners: readonly NodeId[]): string[] {
 
 function setTerm(storage: Storage, { hardState }: RecoveredState, term: Term): Promise<void> {
   return storage.append({ id: 0, hardState: { ...hardState, term, votedFor: null }, truncateAfter: null, entries: [] });
-}
-
-function confirmOf({ confirm = () => true }: RecoveryOptions): Required<RecoveryOptions>["confirm"] {
-  if (typeof confirm === "function") return confirm;
-  throw new ConfigError([{ option: "confirm", value: confirm, allowed: "a function" }]);
 }
 
 /** @throws {ConfigError} if a node's id, settings or TCP address is invalid, or if two nodes share an address. */
