@@ -18,7 +18,6 @@ export interface SentView {
 
 /** Brings a client up to date. */
 export interface Update extends SentView {
-  readonly index: LogIndex;
   readonly frame: Uint8Array;
   readonly isEmpty: boolean;
 }
@@ -134,13 +133,13 @@ export class Views {
     const { index } = this;
     if (previous === NOTHING) {
       const frame = this.encode({ type: "view", index, view: value } satisfies Frame);
-      return { index, value, frame, maxBytes: frame.length, isEmpty: false };
+      return { value, frame, maxBytes: frame.length, isEmpty: false };
     }
     const patch = memberPatchBetween(previous.value, value, this.known);
     const frame = this.tryEncode({ type: "patch", index, patch });
     if (frame === null) return this.updateTo(value, NOTHING);
     const maxBytes = previous.maxBytes + (patch.length === 0 ? 0 : frame.length);
-    const update = { index, value, frame, maxBytes, isEmpty: patch.length === 0 };
+    const update = { value, frame, maxBytes, isEmpty: patch.length === 0 };
     if (update.isEmpty || (maxBytes <= this.maxViewBytes && frame.length < previous.maxBytes / 2)) return update;
     // The view may be smaller than its patch, or may have outgrown its limit. Only encoding it can tell.
     const whole = this.updateTo(value, NOTHING);
