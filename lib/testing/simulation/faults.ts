@@ -51,7 +51,7 @@ const CALM_LINK = Object.freeze({ lossRate: 0, duplicateRate: 0, delayMs: Object
 
 /** Injects random faults at random times, and the faults of `plan.schedule` at their planned times. */
 export class Faults {
-  /** True once all faults have ended for good. */
+  /** True once all faults have ended for good. The random calls, operations and rollouts end with them. */
   isOver = false;
   /**
    * The number of faults that have cut links so far, not counting `flapping link`.

@@ -12,6 +12,7 @@ import {
   type Versioning,
 } from "../../base/ports.js";
 import { msgpackCodec } from "../../base/codec/index.js";
+import { pause } from "../../base/waits.js";
 import type { LogIndex } from "../../core/entry.js";
 import type { NodeOptions } from "../../node/engine/options.js";
 import { sessionCodec } from "../../store/sessions/session-codec.js";
@@ -20,7 +21,7 @@ import { withSessions } from "../../store/sessions/session-machine.js";
 import type { Model } from "../linearizability.js";
 import { CheckedApply } from "../purity/checked-apply.js";
 import type { Dice } from "./plan.js";
-import { type Process, wait } from "./process.js";
+import type { Process } from "./process.js";
 import { type SimulatedServer, SnapshotFault } from "./server.js";
 
 /**
@@ -156,9 +157,8 @@ export class ObservedMachine implements StateMachine<SessionCommand<TaggedComman
     cluster.guard(() => cluster.invariants.stateMachineSafety(id, batch));
     const slowMs = cluster.stores?.slowMsOf(id, batch.length) ?? 0;
     if (applyLatencyMs === null && slowMs === 0) return this.#apply(batch);
-    return wait(this.clock, slowMs + (applyLatencyMs === null ? 0 : dice.between(applyLatencyMs))).then(() =>
-      this.#apply(batch),
-    );
+    const latencyMs = applyLatencyMs === null ? 0 : dice.between(applyLatencyMs);
+    return pause(slowMs + latencyMs, this.clock).then(() => this.#apply(batch));
   }
 
   query(query: unknown): unknown {

@@ -55,7 +55,6 @@ export class Operators {
   /** Decides when the operators act, and which operation they choose. */
   readonly #dice: Dice;
   readonly #repairs: Dice;
-  #isActive = true;
 
   constructor(private readonly cluster: SimulatedCluster) {
     this.#dice = new Dice(cluster.seed, "operators");
@@ -64,22 +63,17 @@ export class Operators {
   }
 
   /**
-   * Performs operations at random times, until `end` is called. Also starts replacing servers that have a corrupt disk.
-   * These repairs continue after `end`, until the simulation shuts down.
+   * Performs operations at random times, until the faults end. Also starts replacing servers that have a corrupt disk.
+   * These repairs continue until the simulation shuts down.
    */
   begin(): void {
     if (this.cluster.plan.operations.length > 0) this.#actLater();
     this.#repairLater();
   }
 
-  end(): void {
-    this.#isActive = false;
-  }
-
   #actLater(): void {
-    const { plan, clock } = this.cluster;
-    clock.schedule(this.#dice.between(plan.operationGapMs), () => {
-      if (!this.#isActive) return;
+    const { plan, faults } = this.cluster;
+    faults.later(this.#dice.between(plan.operationGapMs), () => {
       this.#act();
       this.#actLater();
     });

@@ -292,8 +292,3 @@ export class ProcessTransport implements Transport {
     this.#connections.complete();
   }
 }
-
-/** Resolves once `ms` milliseconds have passed on `clock`. */
-export function wait(clock: Clock, ms: number): Promise<void> {
-  return new Promise((resolve) => void clock.schedule(ms, resolve));
-}

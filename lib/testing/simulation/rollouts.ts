@@ -18,7 +18,6 @@ export class Rollouts {
   readonly #dice: Dice;
   #completed = 0;
   readonly #versions = new Map<NodeId, number>();
-  #isActive = true;
   #isCalledOff = false;
 
   constructor(private readonly cluster: SimulatedCluster) {
@@ -38,21 +37,16 @@ export class Rollouts {
     );
   }
 
-  /** Restarts servers until `end` is called. Faults restart them, too. */
+  /** Restarts servers until the faults end. Faults restart them, too. */
   begin(): void {
-    const { clock, electionTimeoutMs, plan, servers } = this.cluster;
+    const { faults, electionTimeoutMs, plan, servers } = this.cluster;
     if (!this.#isPlanned || plan.faults.length === 0) return;
-    clock.schedule(this.#dice.between([0, 2 * electionTimeoutMs]), () => {
-      if (!this.#isActive) return;
+    faults.later(this.#dice.between([0, 2 * electionTimeoutMs]), () => {
       const older = servers.filter(({ id }) => this.#versions.get(id) === this.floor);
       if (servers.every(({ isHealthy }) => isHealthy))
         this.#dice.pick(this.#dice.chance(0.7) && older.length > 0 ? older : servers).stop();
       this.begin();
     });
-  }
-
-  end(): void {
-    this.#isActive = false;
   }
 
   /** Only stores are compared across versions. So the other runs end by taking the last rollout back. */

@@ -1,11 +1,11 @@
 import { CHECKPOINT_HEADER } from "../../../lib/base/checkpoint.js";
 import type { Clock, StateMachine } from "../../../lib/base/ports.js";
+import { pause } from "../../../lib/base/waits.js";
 import { decodeMark, encodeMark } from "../../../lib/node/engine/databases/mark.js";
 import { onDisk } from "../../../lib/node/engine/databases/on-disk.js";
 import { must } from "../../../lib/testing/invariants.js";
 import type { WorkloadDatabase } from "../../../lib/testing/simulation/workload.js";
 import { Dice } from "../../../lib/testing/simulation/plan.js";
-import { wait } from "../../../lib/testing/simulation/process.js";
 import type { SimulatedServer } from "../../../lib/testing/simulation/server.js";
 import { DatabaseMachine, SimulatedDatabase } from "./database.js";
 
@@ -52,7 +52,7 @@ export class ServerDatabase implements WorkloadDatabase {
     const delay = (call?: string): Promise<void> | undefined =>
       call === "sync" && cluster.stores !== null
         ? undefined
-        : wait(clock, this.#dice.between(cluster.plan.syncLatencyMs));
+        : pause(this.#dice.between(cluster.plan.syncLatencyMs), clock);
     const onMark = (mark: string): void => cluster.guard(() => this.#markIsDurable(mark));
     return onDisk(new DatabaseMachine((this.#wrong ?? this.files) as SimulatedDatabase<C>, machine, { delay, onMark }));
   }

@@ -1,9 +1,10 @@
+import { pause } from "../../../../lib/base/waits.js";
 import { openRemoteStore } from "../../../../lib/remote/client/remote-store.js";
 import { newSecret } from "../../../../lib/store/coordination/clock-and-random.js";
 import type { RaftEvent, RemoteStore } from "../../../../lib/index.js";
 import { rightsOf } from "../../../../lib/remote/member/rights.js";
 import { must } from "../../../../lib/testing/invariants.js";
-import { Process, wait } from "../../../../lib/testing/simulation/process.js";
+import { Process } from "../../../../lib/testing/simulation/process.js";
 import { type LinkEnd, SimulatedLink, type NetworkConditions } from "../../simulation/stores/link.js";
 import { keyOf } from "../../../sqlite/orders-webhook.js";
 import { contradictions, Customers } from "../customers.js";
@@ -45,7 +46,7 @@ export class Users {
     watcher.follow("all").subscribe({ next: (orders) => (this.#orders = orders), error });
     watcher.follow("online").subscribe({ next: (tabs) => (this.#online = tabs.map(({ user }) => user).join()), error });
     this.customers = new Customers(dice.pick(pages));
-    this.customers.shop(() => wait(clock, dice.between([0, 3_000]))).catch(error);
+    this.customers.shop(() => pause(dice.between([0, 3_000]), clock)).catch(error);
   }
 
   /** Checks that every feature works, and that nothing acknowledged is missing. */
