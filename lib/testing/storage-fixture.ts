@@ -27,23 +27,29 @@ export const IDENTITY: StorageIdentity = Object.freeze({ clusterId: "compliance"
 
 const CONFIGURATION = configurationOf({ a: "a:1", b: "b:1", c: "c:1" });
 
-/** Builds a test case. `body` receives an open `Store`; the data is deleted at the end. */
-export function storeCase(newFixture: NewFixture, name: string, body: (store: Store) => Promise<void>): ComplianceCase {
-  const run = async (): Promise<void> => {
-    const fixture = await newFixture();
-    try {
-      const store = new Store(fixture);
-      await store.open();
-      await body(store).catch(async (failure: unknown) => {
-        await Promise.allSettled([store.storage.close()]); // an error while closing must not hide the failure
-        throw failure;
-      });
-      await store.storage.close();
-    } finally {
-      await fixture.dispose();
-    }
-  };
-  return { name, run };
+export interface StoreCase {
+  readonly name: string;
+  readonly body: (store: Store, newFixture: NewFixture) => Promise<void>;
+}
+
+export function storeCase(name: string, body: StoreCase["body"]): StoreCase {
+  return { name, body };
+}
+
+/** `body` receives an open `Store`; the data is deleted at the end. */
+export async function runCase(newFixture: NewFixture, body: StoreCase["body"]): Promise<void> {
+  const fixture = await newFixture();
+  try {
+    const store = new Store(fixture);
+    await store.open();
+    await body(store, newFixture).catch(async (failure: unknown) => {
+      await Promise.allSettled([store.storage.close()]); // an error while closing must not hide the failure
+      throw failure;
+    });
+    await store.storage.close();
+  } finally {
+    await fixture.dispose();
+  }
 }
 
 interface WriteParts {

@@ -1,39 +1,28 @@
 import assert from "node:assert/strict";
 import type { Entry, LogId } from "../core/entry.js";
 import { Random } from "../core/random.js";
-import {
-  assertEntries,
-  bytesOf,
-  commands,
-  type ComplianceCase,
-  type NewFixture,
-  type Store,
-  storeCase,
-} from "./storage-fixture.js";
+import { assertEntries, bytesOf, commands, type Store, storeCase, type StoreCase } from "./storage-fixture.js";
 
 const SEEDS = [1, 2, 3, 4];
 const STEPS = 150;
 
 /**
- * Builds test cases that apply the same random operations to the storage and to a plain array of entries. After each
+ * These cases apply the same random operations to the storage and to a plain array of entries. After each
  * operation, both must hold the same log. The name of each case contains its seed.
  */
-export function randomCases(newFixture: NewFixture): ComplianceCase[] {
-  return SEEDS.map((seed) =>
-    storeCase(
-      newFixture,
-      `after random operations, restarts and crashes the log equals a plain array (seed ${seed})`,
-      async (store) => {
-        const random = new Random(seed);
-        const model = new LogModel();
-        for (let step = 0; step < STEPS; step++) {
-          await model.step(store, random);
-          await model.check(store);
-        }
-      },
-    ),
-  );
-}
+export const RANDOM_CASES: readonly StoreCase[] = SEEDS.map((seed) =>
+  storeCase(
+    `after random operations, restarts and crashes the log equals a plain array (seed ${seed})`,
+    async (store) => {
+      const random = new Random(seed);
+      const model = new LogModel();
+      for (let step = 0; step < STEPS; step++) {
+        await model.step(store, random);
+        await model.check(store);
+      }
+    },
+  ),
+);
 
 class LogModel {
   #log: Entry[] = [];

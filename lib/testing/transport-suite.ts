@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { filter, firstValueFrom, type Observable } from "rxjs";
+import { filter, firstValueFrom, type Observable, throwError, timeout } from "rxjs";
 import type { ConnectionChange, Inbound, PeerMessage, Transport } from "../base/ports.js";
 import { configurationOf } from "../core/configuration.js";
 import { EMPTY_PAYLOAD, ENTRY_OVERHEAD_BYTES, type Entry, type NodeId } from "../core/entry.js";
@@ -256,10 +256,7 @@ const CASES: readonly (readonly [string, (bench: TransportBench) => Promise<void
       const early = bench.create("a");
       early.setPeers(new Map([["b", b.address]]));
       early.send("b", round(1)); // dropped: the transport has not started
-      const up = within(
-        firstValueFrom(early.connections.pipe(filter(({ up: isUp }) => isUp))),
-        "a did not report its connection to b as up",
-      );
+      const up = nextOf(early.connections, (change) => change.up, "a did not report its connection to b as up");
       await early.start({ clusterId: CLUSTER, nodeId: "a" });
       await up;
       early.send("b", round(2));
@@ -332,34 +329,21 @@ function introduce(...hosts: readonly Host[]): void {
 
 async function arrived(host: Host, isMeant: (inbound: Inbound) => boolean): Promise<void> {
   if (host.received.some(isMeant)) return;
-  await within(
-    firstValueFrom(host.transport.messages.pipe(filter(isMeant))),
-    `${host.id} did not receive the expected message`,
-  );
+  await nextOf(host.transport.messages, isMeant, `${host.id} did not receive the expected message`);
 }
 
 /** Waits until `host` reports its connection to `peer` as up or, if `up` is false, as down. */
 async function connection(host: Host, peer: NodeId, up: boolean): Promise<void> {
   const isSo = (): boolean => host.changes.findLast((change) => change.peer === peer)?.up === up;
   if (isSo()) return;
-  await within(
-    firstValueFrom(host.transport.connections.pipe(filter(isSo))),
-    `${host.id} did not report its connection to ${peer} as ${up ? "up" : "down"}`,
-  );
+  const complaint = `${host.id} did not report its connection to ${peer} as ${up ? "up" : "down"}`;
+  await nextOf(host.transport.connections, isSo, complaint);
 }
 
-async function within<T>(promise: Promise<T>, complaint: string): Promise<T> {
-  let giveUp: NodeJS.Timeout | undefined;
-  const timeout = new Promise<never>((_, reject) => {
-    giveUp = setTimeout(() => {
-      reject(new assert.AssertionError({ message: complaint }));
-    }, PATIENCE_MS);
-  });
-  try {
-    return await Promise.race([promise, timeout]);
-  } finally {
-    clearTimeout(giveUp);
-  }
+/** Resolves with the next value that is meant. @throws {AssertionError} with the complaint, after `PATIENCE_MS`. */
+function nextOf<T>(stream: Observable<T>, isMeant: (value: T) => boolean, complaint: string): Promise<T> {
+  const giveUp = (): Observable<never> => throwError(() => new assert.AssertionError({ message: complaint }));
+  return firstValueFrom(stream.pipe(filter(isMeant), timeout({ first: PATIENCE_MS, with: giveUp })));
 }
 
 /**
