@@ -271,7 +271,7 @@ export type CallKind = ApplicationEventBodies["CallsEnded"]["kind"];
 
 /**
  * - `done`: the write has taken effect, or the read has its answer.
- * - `refused`: by the application's rules, with an `ActionRefusedError`, `AccessError`, `KeyReusedError` or `LockLostError`.
+ * - `refused`: by the application's rules, with an `ActionRefusedError`, `AccessError` or `KeyReusedError`.
  * - `failed`: with any other error, and without effect.
  * - `unknown`: with a `ProposalIndeterminateError`, so the write may take effect.
  */

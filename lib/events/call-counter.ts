@@ -1,10 +1,9 @@
 import { withoutContext } from "../base/async-context.js";
-import { Interruption } from "../base/call.js";
+import { type Applied, Interruption } from "../base/call.js";
 import {
   AccessError,
   ActionRefusedError,
   KeyReusedError,
-  LockLostError,
   ProposalIndeterminateError,
   ResultLostError,
 } from "../base/errors.js";
@@ -19,7 +18,7 @@ const GATHER_MS = 250;
 const CLOSE_MS = 1_000;
 
 /** Receives the outcome of one call: a promise's two functions, or an object that needs no promise. */
-export interface Caller<T> {
+export interface Caller<T = Applied<unknown>> {
   resolve(value: T): void;
   reject(error: unknown): void;
 }
@@ -137,7 +136,7 @@ class CountedWriter<T> implements Caller<T> {
 function outcomeOf(error: unknown): CallOutcome {
   if (error instanceof ResultLostError) return "done";
   if (error instanceof ProposalIndeterminateError) return "unknown";
-  const refusals = [ActionRefusedError, AccessError, KeyReusedError, LockLostError];
+  const refusals = [ActionRefusedError, AccessError, KeyReusedError];
   return refusals.some((refusal) => error instanceof refusal) ? "refused" : "failed";
 }
 

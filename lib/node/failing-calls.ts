@@ -51,13 +51,13 @@ export class FailingCalls implements CallOutcomes {
   }
 
   private report(now: number): void {
-    const { write: writes, read: reads } = this.failures;
+    const { write, read } = this.failures;
     const kinds = KINDS.filter((kind) => (this.failures[kind]?.extentAt(now) ?? "few") !== "few");
     const [latest] = kinds.flatMap((kind) => this.failures[kind] ?? []).sort((a, b) => b.lastAt - a.lastAt);
     this.reportedAt = now;
     if (latest === undefined) return this.problems.clear("callsFailing");
-    const isWriting = this.wroteAt > Math.max(reads?.streak?.firstAt ?? 0, now - MAX_GAP_MS);
-    const isTotal = writes?.extentAt(now) === "all" || (reads?.extentAt(now) === "all" && !isWriting);
+    const isWriting = this.wroteAt > Math.max(read?.streak?.firstAt ?? 0, now - MAX_GAP_MS);
+    const isTotal = write?.extentAt(now) === "all" || (read?.extentAt(now) === "all" && !isWriting);
     const exception = isTotal ? "" : ", although some calls succeed";
     const calls = kinds.map((kind) => `${kind}s`).join(" and ");
     this.problems.raise("callsFailing", { calls, exception, cause: this.causeOf(latest.error) });

@@ -46,8 +46,8 @@ export class TestClock implements Calendar {
   #readAt = realNow();
   #steadyMs = 0;
   #pendingYields = 0;
-  /** Rejects the latest `nextRound`; null once that has settled. */
-  #failRound: ((error: unknown) => void) | null = null;
+  /** Each rejects a pending `nextRound`. */
+  readonly #rounds = new Set<(error: unknown) => void>();
 
   constructor(readonly startTime = Date.now()) {}
 
@@ -109,9 +109,12 @@ export class TestClock implements Calendar {
   /** Resolves after one round of the event loop. Rejects if a timer throws meanwhile, as `skip` would. */
   nextRound(): Promise<void> {
     return new Promise<void>((resolve, reject) => {
-      this.#failRound = reject;
-      realTimers().setImmediate(resolve);
-    }).finally(() => (this.#failRound = null));
+      this.#rounds.add(reject);
+      realTimers().setImmediate(() => {
+        this.#rounds.delete(reject);
+        resolve();
+      });
+    });
   }
 
   /** Moves both clocks to the next timer of either, but not beyond the time `limit`. */
@@ -147,8 +150,8 @@ export class TestClock implements Calendar {
     try {
       this.#runTimers();
     } catch (error) {
-      if (this.#failRound === null) throw error;
-      this.#failRound(error);
+      if (this.#rounds.size === 0) throw error;
+      for (const reject of this.#rounds) reject(error);
     }
   }
 

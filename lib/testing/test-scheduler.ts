@@ -13,7 +13,8 @@ export function schedulerOn(clock: TestClock): SchedulerLike {
   let latest = 0;
   const time = (): number => {
     const now = Math.floor(clock.now());
-    return (latest = Math.max(latest, runningAt ?? now, now - MAX_LATE_MS));
+    // Between actions, it must not pass one that is overdue.
+    return (latest = Math.max(latest, runningAt ?? Math.min(now, Math.round(clock.nextAt)), now - MAX_LATE_MS));
   };
 
   /** Waits in the queue of the clock, instead of that of its scheduler. */

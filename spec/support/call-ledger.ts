@@ -9,7 +9,6 @@ const OUTCOMES: Readonly<Record<string, CallOutcome>> = {
   TransactionRefusedError: "refused",
   AccessError: "refused",
   KeyReusedError: "refused",
-  LockLostError: "refused",
   ProposalIndeterminateError: "unknown",
 };
 

@@ -43,6 +43,22 @@ const ONE = { ids: ["a"], startTime: Date.parse("2031-03-01T12:00:10Z") };
 const COUNTER = { reducer: (sum: number, by: number) => sum + by, initial: 0 };
 
 describe("`scheduler`", () => {
+  it("loses no tick if somebody reads its time while a tick is overdue", async () => {
+    await using cluster = await openTestStores({ ...COUNTER, ...ONE });
+    const { clock, scheduler } = cluster;
+    const times: number[] = [];
+    const startTime = scheduler.now();
+    const ticking = interval(1_000, scheduler).subscribe(() => times.push(scheduler.now()));
+    clock.schedule(990, () => {
+      for (const until = clock.now() + 30; clock.now() < until;); // real time passes the tick
+      scheduler.now();
+    });
+    await cluster.advance(3_500);
+    ticking.unsubscribe();
+    expect(times.map((time) => time - (times[0] ?? startTime))).toEqual([0, 1_000, 2_000]);
+    expect(times[0]).toBeLessThan(startTime + 1_010);
+  });
+
   /** Emits 0, 1 and 2 at these times. */
   const burst = (scheduler: SchedulerLike): Observable<number> =>
     of(1_000, 1_100, 3_000).pipe(mergeMap((ms, value) => timer(ms, scheduler).pipe(map(() => value))));

@@ -58,6 +58,7 @@ export class AlertGroups {
       .find((each) => due.some((other) => other === each || mayCause(each.problem, other.problem))) as Episode;
     // The name of one member that is down would make an outage look harmless.
     const outage = SILENCING.includes(cause.problem.code) ? news.find(({ problem }) => isOutage(problem)) : undefined;
+    if (outage?.stage === "pending") return resolved; // it fires or passes within `fireAfterMs`
     return [...resolved, this.open(outage ?? cause, [...news, ...expected].sort(byCause))];
   }
 

@@ -140,7 +140,11 @@ export class ThreadCalls {
       transfer: new TransferError("aborted", `the node ${state}`),
     };
     for (const { kind, call } of this.calls.values()) call.reject(errors[kind]);
-    for (const read of this.querying) read.reject(errors.read);
+  }
+
+  /** Call it when the node has ended, although its thread may still be closing. No message ends these reads. */
+  endQueries(fault: Error | null): void {
+    for (const read of this.querying) read.reject(new StoppedError(fault === null ? "stopped" : "failed"));
   }
 
   private expire(now: number): number {

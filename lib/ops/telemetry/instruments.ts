@@ -105,15 +105,14 @@ export const READINGS: readonly Reading[] = [
     (c) => c.verdict === "differ",
   ),
   compared("outvoted", "", "1 while this member has diverged from the majority.", (c, id) => c.outvoted.includes(id)),
-  {
-    ...compared(
+  asMeasurement(
+    compared(
       "equal_index",
       "",
       "The last entry at which all members were equal; 0 if none is known.",
       (c) => c.equalIndex,
     ),
-    isMeasurement: true,
-  },
+  ),
   compared(
     "unchecked_members",
     "{node}",
@@ -163,12 +162,11 @@ export const READINGS: readonly Reading[] = [
         matched === 0 && lastContactAt === null ? null : m.lastLog.index - matched,
       ),
   ),
-  {
-    ...gaugeOfEach("peer", "round_trip", "s", "The latest round trip of a heartbeat. On the leader only.", (m) =>
+  asMeasurement(
+    gaugeOfEach("peer", "round_trip", "s", "The latest round trip of a heartbeat. On the leader only.", (m) =>
       byPeer(m, ({ rttMs }) => (rttMs === null ? null : rttMs / 1000)),
     ),
-    isMeasurement: true,
-  },
+  ),
   ...counters({
     electionsStarted: ["elections.started", "{election}", "Elections that the node has started."],
     electionsWon: ["elections.won", "{election}", "Elections that the node has won."],
@@ -230,15 +228,14 @@ export const READINGS: readonly Reading[] = [
   ),
   ofPipes("backlog.transitions", "{transition}", "Transitions that the pipe has still to deliver.", (p) => p.backlog),
   ofPipes("backlog.size", "By", "The size of the backlog.", (p) => p.backlogBytes),
-  {
-    ...ofPipes(
+  asMeasurement(
+    ofPipes(
       "backlog.limit",
       "By",
       "The size beyond which the oldest transitions are dropped.",
       (p) => p.maxBacklogBytes,
     ),
-    isMeasurement: true,
-  },
+  ),
   ofPipes(
     "backlog.age",
     "s",
@@ -366,7 +363,11 @@ function gauge(name: string, unit: string, help: string, read: (metrics: RaftMet
 }
 
 function measurement(name: string, unit: string, help: string, read: (metrics: RaftMetrics) => number): Reading {
-  return { ...gauge(name, unit, help, read), isMeasurement: true };
+  return asMeasurement(gauge(name, unit, help, read));
+}
+
+function asMeasurement(reading: Reading): Reading {
+  return { ...reading, isMeasurement: true };
 }
 
 /** A gauge without a value, unless the node has a data directory. */

@@ -77,14 +77,15 @@ export function recordMetrics(source: Measured, options: RecordMetricsOptions = 
       return [meter[create](`rxraft.${name}`, settings), observerOf(reading, attributes)];
     }),
   );
-  const subscription = new Subscription();
+  let last: RaftMetrics | null = null;
+  const subscription = new Subscription(() => (last = node.metrics.value));
   // The first collection after the unsubscription ends the series, and is the last one.
   const collect: BatchObservableCallback = (result) => {
-    const now = subscription.closed ? null : node.metrics.value;
+    const now = last ?? node.metrics.value;
     for (const [instrument, observe] of readings)
-      for (const [value, series] of observe(now)) result.observe(instrument, value, series);
+      for (const [value, series] of observe(now, last !== null)) result.observe(instrument, value, series);
     // The SDK is iterating over its callbacks, and would skip the next one if this one left at once.
-    if (now === null) queueMicrotask(() => meter.removeBatchObservableCallback(collect, [...readings.keys()]));
+    if (last !== null) queueMicrotask(() => meter.removeBatchObservableCallback(collect, [...readings.keys()]));
   };
   meter.addBatchObservableCallback(collect, [...readings.keys()]);
   subscription.add(
@@ -98,17 +99,20 @@ export function recordMetrics(source: Measured, options: RecordMetricsOptions = 
 }
 
 /**
- * Returns a function that reads the data points of one instrument; null stands for the end of the recording.
+ * Returns a function that reads the data points of one instrument. `isLast` is true at the end of the recording.
  *
  * An SDK with cumulative temporality repeats the last value of a series for ever, so a former leader would still lead.
  * A flag or an amount that disappears is therefore reported one last time, as 0. NaN would be more exact, but OTLP's
  * JSON has it as null, for which a collector refuses the whole export.
  */
-function observerOf(reading: Reading, attributes: Attributes): (now: RaftMetrics | null) => [number, Attributes][] {
+function observerOf(
+  reading: Reading,
+  attributes: Attributes,
+): (now: RaftMetrics, isLast: boolean) => [number, Attributes][] {
   const endsWithZero = reading.type === "gauge" && reading.isMeasurement !== true;
   let known: (string | undefined)[] = [];
-  return (now) => {
-    const samples = now === null ? [] : samplesOf(reading, now);
+  return (now, isLast) => {
+    const samples = isLast && endsWithZero ? [] : samplesOf(reading, now);
     const current = samples.map(([, key]) => key);
     const vanished = known.filter((key) => endsWithZero && !current.includes(key)).map((key) => [0, key] as const);
     known = current;

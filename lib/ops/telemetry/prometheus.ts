@@ -62,8 +62,8 @@ export function registerMetrics(source: Measured, options: PrometheusOptions = {
   return shared.add(node, { node_id: node.id, ...labels });
 }
 
-/** An application may replace `reason` or `outcome`, because the sum over their values is a true count too. */
-const OWN_LABELS = ["node_id", "code", "severity", "kind", "peer", "pipe", "role", "le", "within_seconds"];
+/** An application may replace `reason`, because the sum over all reasons is a true count too. */
+const OWN_LABELS = ["node_id", "code", "severity", "kind", "outcome", "peer", "pipe", "role", "le", "within_seconds"];
 
 /**
  * Each registered metric stores its `SharedMetrics` under this key. `registerMetrics` finds a registry's

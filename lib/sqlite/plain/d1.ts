@@ -2,7 +2,7 @@ import { refuseUnknownOptions } from "../../base/check.js";
 import { copyText } from "../../base/copy-text.js";
 import { ConfigError } from "../../base/errors.js";
 import { userOf, type UserOptions } from "../../store/user-option.js";
-import { type PlainSql, plainSqlOf, type SqlBatch, type StatementResult } from "../base/plain-sql.js";
+import { type PlainSql, plainSqlOf, type Plan, type SqlBatch, type StatementResult } from "../base/plain-sql.js";
 import type { AnyTransactions } from "../base/program.js";
 import type { DatabaseStore } from "../store.js";
 import { splitScript } from "../text/syntax.js";
@@ -43,12 +43,13 @@ export function d1Of<T extends AnyTransactions, Q>(db: DatabaseStore<T, Q>, opti
   const caller = user === "" ? {} : { user };
   const { calls } = db.node.internals;
   const send: Send = (statements, how) => {
+    let plan: Plan;
     try {
-      const plan = plainSql.plan(statements, how);
-      return calls.count(plan.writes ? "write" : "read", () => plainSql.run(plan, caller));
+      plan = plainSql.plan(statements, how);
     } catch (error) {
       return calls.count("write", () => Promise.reject(error as Error)); // SQL that is refused may have been either
     }
+    return calls.count(plan.writes ? "write" : "read", () => plainSql.run(plan, caller));
   };
 
   const prepare: D1Binding["prepare"] = (text) => new Statement(send, statementsIn(requireText(text)), []);

@@ -1,10 +1,14 @@
 import fc from "fast-check";
+import { pause } from "../../../lib/base/waits.js";
 import { CallCounter } from "../../../lib/events/call-counter.js";
 import {
   AccessError,
   ActionRefusedError,
+  ConfigError,
   type EventOf,
   initialMetrics,
+  LockLostError,
+  MemoryStorage,
   onSchedule,
   ProposalIndeterminateError,
   type RaftEvent,
@@ -146,6 +150,34 @@ describe("CallsEnded", () => {
     await cluster.clock.advance(1_000);
     expect(reportedIn(events)).toEqual({ "write unknown": 1, "read failed": 1 });
     expect(node.metrics.value.application.calls.write).toMatchObject({ unknown: 1, failed: 0 });
+  });
+
+  it("reports a read that waits for its query at once, although the node's thread closes slowly", async () => {
+    const cluster = new ThreadedCluster({
+      settings: (_, clock) => ({
+        stateMachine: Object.assign(new ListMachine(), { query: () => new Promise<never>(() => undefined) }),
+        storage: Object.assign(new MemoryStorage(), { close: () => pause(3_000, clock) }),
+      }),
+    });
+    const [, { node }] = await cluster.start();
+    const events = eventsOf(node);
+    const read = expect(node.read("", { consistency: "stale" })).rejects.toThrow(StoppedError);
+    await cluster.clock.advance(1);
+    await Promise.all([read, cluster.result(node.stop())]);
+    expect(reportedIn(events)).toEqual({ "read failed": 1 });
+  });
+
+  it("counts a read that a lost lock has aborted as failed, and each command of a batch with wrong options", async () => {
+    await using cluster = await openSum();
+    const [client, { node }] = [await cluster.connect(), cluster.member("a")];
+    const { signal } = await client.lock("door");
+    cluster.cutOff(client);
+    const read = expect(client.read({ signal, timeoutMs: 60_000 })).rejects.toThrow(LockLostError);
+    const command = { type: "plain", command: 1 } as const;
+    await expect(node.proposeBatch([command, command], { timeoutMs: 0 })).rejects.toThrow(ConfigError);
+    await Promise.all([read, cluster.advance(15_000)]);
+    expect(client.metrics.value.application.calls.read).toMatchObject({ refused: 0, failed: 1 });
+    expect(node.metrics.value.application.calls.write.failed).toBe(2);
   });
 
   it("lets a stop wait only a second for a call that hangs in the application's own code", async () => {

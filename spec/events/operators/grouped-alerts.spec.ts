@@ -127,10 +127,15 @@ test.each<[string, Record<number, string>, string[]]>([
       100: "memberUnreachable b",
     },
     [
-      "30 critical: clusterUnavailable cluster, memberUnreachable a, memberUnreachable b",
+      "40 critical: clusterUnavailable cluster, memberUnreachable a, memberUnreachable b",
       "160 resolved: clusterUnavailable cluster",
       "160 warning: memberUnreachable b",
     ],
+  ],
+  [
+    "a short outage doesn't take over the alert of a member that stays down",
+    { 0: "memberUnreachable c", 29: "memberUnreachable c, clusterUnavailable", 31: "memberUnreachable c" },
+    ["31 warning: memberUnreachable c"],
   ],
   [
     "also if they fail one after the other",

@@ -62,6 +62,18 @@ it("reports the application of a member, with a fraction for the fullness, and t
   expect(valuesOf("rxraft.calls.write.ended")).toEqual([0, 0, 0, 0, 1, 0, 0, 0]);
 });
 
+it("reports the calls that have ended between the last collection and the unsubscription", async () => {
+  const [stores, reader] = [await StoreCluster.started(), new Reader()];
+  const { store } = await stores.connect();
+  const recording = recordMetrics(store, { meterProvider: new MeterProvider({ readers: [reader] }) });
+  await reader.collect();
+  await stores.run(store.dispatch("word").then(() => store.stop()));
+  recording.unsubscribe();
+  const { metrics } = defined((await reader.collect()).resourceMetrics.scopeMetrics[0]);
+  const ended = defined(metrics.find(({ descriptor }) => descriptor.name === "rxraft.calls.write.ended"));
+  expect(ended.dataPoints.map(({ value }) => value)).toEqual([1, 0, 0, 0]);
+});
+
 it("reports the age of a pipe's backlog, and 0 once the pipe is retired", async () => {
   const [node, reader] = [new FakeKvNode(), new Reader()];
   recordMetrics(node, { meterProvider: new MeterProvider({ readers: [reader] }) });

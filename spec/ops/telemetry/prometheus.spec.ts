@@ -57,12 +57,12 @@ it("a stopped leader has no role, and says nothing of its peers or of the cluste
   expect(series().filter((line) => !/^rxraft_(role|\w+_leader).* 0$/.test(line))).toEqual([]);
 });
 
-it("refuses each label that would replace one of its own series, except `reason` and `outcome`", () => {
+it("refuses each label that would replace one of its own series, except `reason`", () => {
   const node = new FakeKvNode();
   node.set({ application: { ...NO_APPLICATION_METRICS, pipes: [pipeStatus("hook")] } });
   const text = metricsText(node)() + metricsText(leader.node)();
   const names = new Set(Array.from(text.matchAll(/[{,](\w+)="/g), ([, name]) => defined(name)));
-  expect([names.delete("reason"), names.delete("outcome"), names.has("severity")]).toEqual([true, true, true]);
+  expect([names.delete("reason"), names.has("severity")]).toEqual([true, true]);
   for (const name of names)
     expect(() => registerMetrics(leader.node, { registry, labels: { [name]: "x" } })).toThrow(ConfigError);
 });
