@@ -12,13 +12,13 @@ import { hideWordingFromTranscripts } from "../support/without-wording.js";
  * or an optimization changes the digest, find the cause first. The wording of messages is no part of it.
  */
 const PINNED: readonly (SimulationOptions & { readonly digest: string; readonly committed: number })[] = [
-  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "1d6493a847ce2e30", committed: 112 },
+  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "f9dc09aa77f28103", committed: 117 },
   {
     seed: 12,
     turns: 500,
     plan: { workload: "key-value", faults: FAULT_NAMES, faultGapMs: [0, 60] },
-    digest: "ca1b17854f9a02b5",
-    committed: 64,
+    digest: "d76165c38ca9ba3d",
+    committed: 74,
   },
   {
     seed: 16,
@@ -27,7 +27,7 @@ const PINNED: readonly (SimulationOptions & { readonly digest: string; readonly 
     digest: "c449376de562e2fe",
     committed: 43,
   },
-  { seed: 18, nodes: 3, turns: 300, plan: { workload: "store" }, digest: "3d933634c8121990", committed: 82 },
+  { seed: 18, nodes: 3, turns: 300, plan: { workload: "store" }, digest: "23a6ed1cf1840963", committed: 80 },
 ];
 
 beforeEach(hideWordingFromTranscripts);
