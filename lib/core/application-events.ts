@@ -92,9 +92,10 @@ export interface ApplicationEventBodies {
 
   // — Any store, of itself —
   /**
-   * ⊞ Calls that this process has made have ended, at most 250 ms ago. Those that a stop ends come before `NodeStopped`.
-   * `totalMs` adds up their waiting times. `times` groups the calls with similar times, and `ms` is the mean of a group.
-   * A limit with two significant digits, as in `ms <= 250`, never splits a group.
+   * ⊞ Calls that this process has made have ended, at most 250 ms ago. Those that a stop ends are reported before the
+   * events end, and on a node before `NodeStopped`. `totalMs` adds up their waiting times. `times` groups the calls
+   * with similar times, and `ms` is the mean of a group. A limit with two significant digits, as in `ms <= 250`, never
+   * splits a group.
    */
   CallsEnded: {
     readonly kind: "write" | "read";

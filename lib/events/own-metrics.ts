@@ -30,19 +30,29 @@ export interface CallTotals {
   readonly unknown: number;
   /** The sum of the waiting times of all these calls. */
   readonly totalMs: number;
-  /** For the limits 1, 5, 10, 25, 50, 100, 250, 500, 1000, 2500, 5000 and 10000 ms: how many calls were done or refused within that time. */
-  readonly answeredWithinMs: Readonly<Record<number, number>>;
+  /** For each of these limits: how many calls were done or refused within that time. */
+  readonly answeredWithinMs: Readonly<Record<1 | 5 | 10 | 25 | 50 | 100 | 250 | 500 | 1000 | 2500 | 5000, number>>;
 }
 
-const LIMITS_MS = [1, 5, 10, 25, 50, 100, 250, 500, 1000, 2500, 5000, 10_000];
-const answeredWithinMs = Object.freeze(Object.fromEntries(LIMITS_MS.map((limitMs) => [limitMs, 0])));
 const NO_CALLS: CallTotals = Object.freeze({
   done: 0,
   refused: 0,
   failed: 0,
   unknown: 0,
   totalMs: 0,
-  answeredWithinMs,
+  answeredWithinMs: Object.freeze({
+    1: 0,
+    5: 0,
+    10: 0,
+    25: 0,
+    50: 0,
+    100: 0,
+    250: 0,
+    500: 0,
+    1000: 0,
+    2500: 0,
+    5000: 0,
+  }),
 });
 
 export const NO_OWN_METRICS: OwnMetrics = {
@@ -89,14 +99,9 @@ export const OWN_RULES: Rules<OwnMetrics, OwnKind> = {
 
 function withCalls(totals: CallTotals, { outcome, count, totalMs, times }: EventBodies["CallsEnded"]): CallTotals {
   const answered = outcome === "done" || outcome === "refused" ? times : [];
-  const within = Object.entries(totals.answeredWithinMs).map(([limitMs, before]): [string, number] => [
-    limitMs,
-    answered.reduce((sum, group) => (group.ms <= Number(limitMs) ? sum + group.count : sum), before),
-  ]);
-  return Object.freeze({
-    ...totals,
-    [outcome]: totals[outcome] + count,
-    totalMs: totals.totalMs + totalMs,
-    answeredWithinMs: Object.freeze(Object.fromEntries(within)),
-  });
+  const within = { ...totals.answeredWithinMs };
+  for (const limitMs of Object.keys(within).map(Number) as (keyof typeof within)[])
+    for (const group of answered) if (group.ms <= limitMs) within[limitMs] += group.count;
+  const sums = { [outcome]: totals[outcome] + count, totalMs: totals.totalMs + totalMs };
+  return Object.freeze({ ...totals, ...sums, answeredWithinMs: Object.freeze(within) });
 }

@@ -71,7 +71,7 @@ export class EventStream<F extends Fold = MetricsFold> {
   readonly isHeard = new BehaviorSubject(false);
   /** Emits before the turn with `NodeStopped`, for the last words of the node's own parts. */
   readonly closing = new Broadcast<void>();
-  /** Emits nothing, and ends like the other streams, before them. It ends the calls. A subscriber costs nothing in a turn. */
+  /** Emits nothing, and ends before the other streams, which ends the calls. A subscriber costs nothing in a turn. */
   readonly ended = new Broadcast<never>();
   readonly failures: ListenerFailures;
   /** Takes the events that this process has about itself. */

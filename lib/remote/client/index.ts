@@ -33,6 +33,8 @@ export type { Job } from "../../store/jobs/job-runner.js";
 export { type HoldingSlotContext, onSchedule } from "../../store/jobs/on-schedule.js";
 export { type HoldingContext, whileHolding } from "../../store/jobs/while-holding.js";
 export { connect, type ConnectOptions } from "./connect.js";
+export type { CallOutcome } from "../../core/application-events.js";
+export type { CallTotals } from "../../events/own-metrics.js";
 export type { RaftEvent } from "../../core/events.js";
 export { ofType } from "../../events/operators.js";
 export type { GroupedAlert } from "../../events/problems/alert-groups.js";

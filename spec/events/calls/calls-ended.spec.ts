@@ -81,8 +81,8 @@ describe("CallsEnded", () => {
         "read failed": 1,
       });
       expect(store.metrics.value.application.calls).toMatchObject({
-        write: { done: 2, refused: 1, failed: 0, unknown: 1, answeredWithinMs: { 10_000: 3 } },
-        read: { done: 3, refused: 1, failed: 1, unknown: 0, answeredWithinMs: { 10_000: 4 } },
+        write: { done: 2, refused: 1, failed: 0, unknown: 1, answeredWithinMs: { 5000: 3 } },
+        read: { done: 3, refused: 1, failed: 1, unknown: 0, answeredWithinMs: { 5000: 4 } },
       });
       expect(others.flatMap(callsIn)).toEqual([]);
     },

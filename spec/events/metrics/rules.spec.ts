@@ -118,7 +118,7 @@ const EFFECTS: Partial<Record<EventType, Record<string, unknown>>> = {
     "application.calls.write.done": 2,
     "application.calls.write.totalMs": 8,
     "application.calls.write.answeredWithinMs": Object.fromEntries(
-      [1, 5, 10, 25, 50, 100, 250, 500, 1000, 2500, 5000, 10_000].map((limitMs) => [limitMs, limitMs < 4 ? 0 : 2]),
+      [1, 5, 10, 25, 50, 100, 250, 500, 1000, 2500, 5000].map((limitMs) => [limitMs, limitMs < 4 ? 0 : 2]),
     ),
   },
   ConnectionChanged: { "application.connection": "live" },

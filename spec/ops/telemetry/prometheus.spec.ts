@@ -263,7 +263,7 @@ describe("the numbers of the application", () => {
       'calls_write_ended_total,outcome="failed"': 1,
       'calls_write_ended_total,outcome="unknown"': 0,
       'calls_write_answered_total,within_seconds="0.001"': 0,
-      'calls_write_answered_total,within_seconds="10"': 2,
+      'calls_write_answered_total,within_seconds="5"': 2,
       'calls_read_ended_total,outcome="done"': 1,
       calls_write_wait_seconds_total: store.metrics.value.application.calls.write.totalMs / 1000,
     });
