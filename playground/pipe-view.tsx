@@ -24,12 +24,12 @@ interface Props {
 
 /** The pipe's code, the choice of kinds, and what the pipe has emitted. */
 export function PipeView({ player, pastMs }: Props): JSX.Element {
-  const { kinds, lines, code } = player.pipe;
+  const { kinds, newest, code } = player.pipe;
   // The stage is drawn in every animation frame, but these parts rarely change.
   const choice = useMemo(() => <Choice player={player} />, [player, kinds]);
   const output = useMemo(
-    () => <Output lines={lines.filter(({ wallTime }) => wallTime <= (pastMs ?? Infinity))} />,
-    [lines, pastMs],
+    () => <Output lines={player.pipe.linesAt(pastMs ?? Infinity)} />,
+    [player, kinds, newest, pastMs],
   );
   return (
     <section class="pipe" aria-label="RxJS pipe">

@@ -58,20 +58,37 @@ describeInBrowser("the playground, opened from a file", (openTab) => {
     await page.getByText(/^\d+ more kinds$/).press("Enter");
     for (const kind of ["ElectionStarted", "ProposalsCommitted", "NodeStarted"]) await toggle(kind);
     await code.getByText('ofType("NewLeader", "NodeStarted")').waitFor();
-    expect(await lines.locator(".pipe-kind").allTextContents()).toEqual(["NewLeader", "NewLeader", "NewLeader"]);
+    expect(await lines.locator(".pipe-kind").allTextContents()).toEqual(
+      ["NewLeader", "NodeStarted"].flatMap((kind) => [kind, kind, kind]),
+    );
+    const startsOfB = lines.filter({ hasText: "B #1 NodeStarted" });
 
     await page.getByRole("button", { name: "Kill B" }).press("Enter");
     await page.getByRole("button", { name: "Restart B" }).press("Enter");
     await page.getByRole("button", { name: "Stop clock" }).press("Enter");
-    await lines.filter({ hasText: "B #1 NodeStarted" }).waitFor();
+    await startsOfB.nth(1).waitFor();
     expect(await page.evaluate(() => document.documentElement.scrollWidth)).toBe(width);
 
     await page.getByRole("slider", { name: "Time" }).press("Home");
-    await lines.filter({ hasText: "B #1 NodeStarted" }).waitFor({ state: "detached" });
+    await startsOfB.nth(1).waitFor({ state: "detached" });
 
     await page.getByRole("button", { name: "Election", exact: true }).press("Enter");
     await lines.filter({ hasText: "E #1 NodeStarted" }).waitFor();
     expect(await code.textContent()).toContain('ofType("NewLeader", "NodeStarted")');
+  });
+
+  it("shows the votes that were given before their kind was chosen", async () => {
+    const page = await openTab();
+    await page.goto(`${url}#election/5`);
+    await page.getByLabel("Speed").selectOption("real time");
+    await page.locator(".stage[data-waiting=true]").waitFor();
+    for (const name of ["VoteGranted", "NewLeader", "ElectionStarted", "ProposalsCommitted"])
+      await page.getByRole("checkbox", { name, exact: true }).press("Space");
+    await page.getByText('ofType("VoteGranted")').waitFor();
+    const lines = await page.locator(".pipe-output li").allInnerTexts();
+    expect(lines.slice(0, 3).sort()).toEqual(
+      ["C", "D", "E"].map((id): unknown => expect.stringMatching(`^${id} #\\d+ VoteGranted ${id} voted for B$`)),
+    );
   });
 
   it("says that writes go on while they commit, and advises on each cut link", async () => {
