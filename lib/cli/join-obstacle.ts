@@ -1,6 +1,7 @@
 import { ofNode } from "../core/entry.js";
 import type { StreamItem } from "../events/buffer.js";
 import type { RaftMetrics } from "../events/metrics.js";
+import { FAILED_HANDSHAKE } from "../events/problems/unreachable.js";
 import { SseParser } from "../remote/watch/sse-parser.js";
 import type { ClusterClient } from "./cluster-client.js";
 
@@ -14,7 +15,8 @@ export async function joinObstacle(cluster: ClusterClient, leader: string, id: s
   const refusal = hasNeverAnswered ? await lastRefusal(cluster, leader, id, seq) : null;
   if (refusal !== null) return `the leader ${leader} has refused it: ${refusal}`;
   if (outage === undefined) return null;
-  return `the leader ${leader} can't connect to it (${outage}); check that it runs, and its address, cluster id and secret`;
+  const suspects = FAILED_HANDSHAKE.test(outage) ? "the secrets or certificates of both" : "its address and cluster id";
+  return `the leader ${leader} can't connect to it (${outage}); check that it runs, and ${suspects}`;
 }
 
 /** A node reports each refusal only once, perhaps before this command began. So this reads its past events. */

@@ -1,3 +1,5 @@
+import { randomBytes } from "node:crypto";
+import { openKvServer } from "../../lib/cli/kv-service/kv-server.js";
 import { startError } from "../../lib/cli/lock-commands.js";
 import { waitFor } from "../../lib/index.js";
 import { ClientFixture } from "../support/client-fixture.js";
@@ -45,7 +47,27 @@ describe("member add --wait", () => {
     const { address } = defined(other.peers["c"]);
     expect(await add(ours, address, () => "b" in metrics.value.unreachable)).toMatchObject({
       code: 3,
-      error: expect.stringContaining("can't connect to it (refused by the peer: meant for another node)"),
+      error: expect.stringContaining(
+        "can't connect to it (refused by the peer: meant for another node); check that it runs, and its address and cluster id",
+      ),
+    });
+  });
+
+  it("names credentials after a failed handshake", async () => {
+    const ours = await open("a");
+    const other = await KvCluster.open(
+      "b",
+      {},
+      {
+        b: (options, http) => openKvServer({ ...options, secret: randomBytes(32).toString("hex") }, http),
+      },
+    );
+    clusters.push(other);
+    const { metrics } = ours.server().node;
+    const { address } = defined(other.peers["b"]);
+    expect(await add(ours, address, () => "b" in metrics.value.unreachable)).toMatchObject({
+      code: 3,
+      error: expect.stringContaining("check that it runs, and the secrets or certificates of both"),
     });
   });
 });

@@ -7,7 +7,7 @@ import { problemOf } from "./rules.js";
 
 const MAX_REASON_CHARACTERS = 400;
 /** The metrics have a reason only as text, often that of OpenSSL. Whole words keep a host such as `tls-1` out. */
-const FAILED_HANDSHAKE = /(^|[ :])(secret|certificates?|TLS|SSL)([ ,;:]|$)/;
+export const FAILED_HANDSHAKE = /(^|[ :])(secret|certificates?|TLS|SSL)([ ,;:]|$)/;
 
 /** Why a member could not be asked. */
 export interface Silence {
