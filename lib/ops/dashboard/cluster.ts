@@ -83,9 +83,13 @@ export function framesOf(history: History, previous: readonly Frame[] = []): Fra
   const losses = history.changes.filter(({ item }) => item.type === "Disconnected");
   return history.changes.map((fact, i) => {
     const { node, item, timeMs, order } = fact;
-    if (fact.metrics !== undefined) metrics.set(node, fact.metrics);
     if (isLink(item)) links.set(node, item.type);
-    else if (links.get(node) === "Disconnected") links.delete(node);
+    else if (links.get(node) === "Disconnected") {
+      // Only a new connection brings the events of a new run, although they are dated before it.
+      if (metrics.has(node) && fact.metrics?.runId !== metrics.get(node)?.runId) links.set(node, "Connected");
+      else links.delete(node);
+    }
+    if (fact.metrics !== undefined) metrics.set(node, fact.metrics);
     if (item.type === "RemovedFromCluster") removed.add(node);
     else if (metrics.get(node)?.leaderId !== null) removed.delete(node);
     if (item.type === "EventLoopStalled" && item.stalledMs >= WAKING_MS) wokeAtMs.set(node, timeMs);
@@ -166,9 +170,14 @@ function nextView(
   const isMember = (id: NodeId): boolean => members.includes(id) && !removed.has(id);
   const memberReports = reports.filter(({ nodeId }) => isMember(nodeId));
   const term = claim?.term ?? before.term;
+  // A member that has just started has tried no peer yet, so its lack of complaints can't bring back an absent node.
+  const lastAbsence = (id: NodeId): string | null => before.nodes.get(id)?.absence ?? null;
+  const vouches = (own: RaftMetrics | undefined, id: NodeId): boolean =>
+    own !== undefined &&
+    (lastAbsence(id) === null || own.leaderId === id || (ofNode(own.replication, id)?.lastContactAt ?? null) !== null);
   // A member that reaches a majority, if possible the leader, outweighs complaints about itself and those it reaches.
   const reaches = (a: NodeId, b: NodeId): boolean =>
-    a === b || ((witnesses.has(a) || witnesses.has(b)) && !isCut(a, b, witnesses));
+    a === b || ((vouches(witnesses.get(a), b) || vouches(witnesses.get(b), a)) && !isCut(a, b, witnesses));
   const hubs = claimed === null ? configuration.voters : [claimed, ...configuration.voters];
   const hub = hubs.find((id) => spareVoters(configuration, (voter) => reaches(id, voter)) >= 0);
   const nodes = new Map<NodeId, NodeView>();
@@ -176,10 +185,10 @@ function nextView(
     const own = witnesses.get(id);
     const isLost = own === undefined && links.get(id) === "Disconnected";
     const accusers = id === hub || (hub !== undefined && witnesses.has(hub) && reaches(hub, id)) ? [] : memberReports;
-    // If no member is a witness at this moment, assume that an absent node is still absent.
+    // Until a member knows a leader, assume that an absent node that the page can't see is still absent.
     const absence =
       absenceOf(id, metrics.get(id), own !== undefined, accusers, lostInPause) ??
-      (memberReports.length === 0 ? (before.nodes.get(id)?.absence ?? null) : null);
+      (memberReports.some(({ nodeId, leaderId }) => nodeId === id || leaderId !== null) ? null : lastAbsence(id));
     let status: Status = "unknown";
     if (own !== undefined && !isMember(id) && own.role !== "leader" && statusOf(own) !== "waiting") status = "removed";
     else if (own !== undefined)

@@ -31,6 +31,15 @@ export interface LeadershipPeriod {
  */
 type Told = Map<Frame, { readonly id: NodeId; readonly timeMs: number }>;
 
+/** A stall of a node's event loop, and the frame in which the node reports it. */
+interface Stall {
+  readonly frame: Frame;
+  readonly sinceMs: number;
+  readonly text: string;
+}
+
+/** `History` leaves small clock offsets alone, so a peer may seem to reach a node this long before its start. */
+const MAX_SKEW_MS = 100;
 /** Events count as evidence of the same cause if they are at most this far apart. */
 const NEAR_MS = 2000;
 /** A warning that recurs within this time belongs to the same incident. */
@@ -156,8 +165,7 @@ function succession(
   const intent = INTENDED_LOSSES.get(loss ?? "");
   let cause = UNKNOWN_CAUSE;
   if (fatal !== undefined) cause = `failed (${plainError(fatal.error)})`;
-  else if (stall?.fact.item.type === "EventLoopStalled")
-    cause = `was blocked or paused for ${duration(stall.fact.item.stalledMs)}`;
+  else if (stall !== undefined) cause = stall.text;
   else if (absence.startsWith("unreachable")) cause = `became ${absence}`;
   else if (intent !== undefined) cause = intent;
   else if (loss === "quorumLost") cause = "stepped down, because a majority had stopped answering";
@@ -187,33 +195,31 @@ function succession(
   const isHarmless = (cause === intent || cause === UNKNOWN_CAUSE) && next !== undefined;
   return {
     incident: incident(end, isHarmless ? "info" : "error", sentences.join(" ")),
-    causes: cause === UNKNOWN_CAUSE ? [] : [fate, stall].filter((frame) => frame !== undefined),
+    causes: cause === UNKNOWN_CAUSE ? [] : [fate, stall?.frame].filter((frame) => frame !== undefined),
   };
 }
 
-/** If the node's event loop was stalled at `atMs`, returns the frame in which the node reports that stall. */
-function stallAt(frames: readonly Frame[], id: NodeId, atMs: number): Frame | undefined {
-  return frames.find(
-    ({ timeMs, fact: { node, item } }) =>
-      node === id && item.type === "EventLoopStalled" && timeMs - item.stalledMs <= atMs && timeMs >= atMs,
-  );
+/** If the node's event loop was stalled at `atMs`, returns that stall. */
+function stallAt(frames: readonly Frame[], id: NodeId, atMs: number): Stall | undefined {
+  for (const frame of frames) {
+    const { node, item, timeMs } = frame.fact;
+    if (node === id && item.type === "EventLoopStalled" && timeMs - item.stalledMs <= atMs && timeMs >= atMs)
+      return { frame, sinceMs: timeMs - item.stalledMs, text: `was blocked or paused for ${duration(item.stalledMs)}` };
+  }
+  return undefined;
 }
 
 /** How long the leader had been silent when its reign ended, in ms; null if the events don't show this. */
 function silenceBefore(
   { start, end }: Required<LeadershipPeriod>,
   near: readonly Frame[],
-  stall: Frame | undefined,
+  stall: Stall | undefined,
 ): number | null {
   const lastSignsMs = near.flatMap(({ timeMs, fact: { item } }) =>
     item.type === "ElectionTimeoutElapsed" && item.term === start.term ? timeMs - item.timeoutMs : [],
   );
-  let sinceMs = Math.max(...lastSignsMs);
-  if (stall?.fact.item.type === "EventLoopStalled") {
-    const pausedAtMs = stall.timeMs - stall.fact.item.stalledMs;
-    sinceMs = lastSignsMs.length > 0 ? Math.min(sinceMs, pausedAtMs) : pausedAtMs;
-  } else if (lastSignsMs.length === 0) return null;
-  return Math.max(0, end.timeMs - Math.max(start.timeMs, sinceMs));
+  const sinceMs = Math.min(lastSignsMs.length > 0 ? Math.max(...lastSignsMs) : Infinity, stall?.sinceMs ?? Infinity);
+  return sinceMs === Infinity ? null : Math.max(0, end.timeMs - Math.max(start.timeMs, sinceMs));
 }
 
 function outage(ms: number, qualifier = ""): string {
@@ -232,47 +238,52 @@ function victory({ leader, start }: LeadershipPeriod): string {
   return `${named(leader)} won the election for term ${start.term}`;
 }
 
-/** Yields an incident when a member goes away or comes back. */
+/** Yields an incident when a member goes away, comes back or restarts. */
 function* absences(frames: readonly Frame[], told: Told): Iterable<Incident> {
-  const away = new Map<NodeId, { sinceMs: number | null; hasRestarted: boolean }>();
+  /** Since when each absent member is away; null if no incident says so. */
+  const away = new Map<NodeId, number | null>();
+  const untoldStarts = new Set(frames.filter(({ fact }) => fact.item.type === "NodeStarted"));
+  /** The nodes that may simply not have started yet, as far as the latest report about them shows. */
+  const awaited = new Set<NodeId>();
   for (const [i, frame] of frames.entries()) {
-    const { node, item } = frame.fact;
+    const { item } = frame.fact;
+    if (item.type === "PeerUnreachable" && item.atStart) awaited.add(item.peer);
+    else if (item.type === "PeerUnreachable" || item.type === "PeerRecovered") awaited.delete(item.peer);
     for (const [id, { absence, status }] of frame.nodes) {
-      if (status === "removed") continue;
-      const gone = away.get(id);
-      if (gone !== undefined && id === node && item.type === "NodeStarted") gone.hasRestarted = true;
-      if (gone === undefined && absence !== null) {
-        // Don't report a node that may simply not have started yet. Also don't report an absence that comes from a
-        // `CurrentState` (a copy of a node's metrics), because the metrics don't say when the absence began.
-        const isNews =
-          frame.term > 0 && item.type !== "CurrentState" && !(item.type === "PeerUnreachable" && item.atStart);
-        const earlier = told.get(frame)?.id === id ? told.get(frame) : undefined;
-        away.set(id, { sinceMs: isNews ? (earlier ?? frame).timeMs : null, hasRestarted: false });
-        if (!isNews || earlier !== undefined) continue;
-        const stall = stallAt(frames.slice(i, i + MAX_EVIDENCE), id, frame.timeMs);
-        if (stall?.fact.item.type === "EventLoopStalled") {
-          const { stalledMs } = stall.fact.item;
-          told.set(stall, { id, timeMs: frame.timeMs });
-          away.set(id, { sinceMs: stall.timeMs - stalledMs, hasRestarted: false });
-          const cause = `it was blocked or paused for ${duration(stalledMs)}`;
-          yield incident(frame, "warn", `${named(id)} became unreachable, because ${cause}.`);
-        } else if (absence === "stopped") yield incident(frame, "info", `${named(id)} was shut down.`);
-        else
-          yield incident(
-            frame,
-            "warn",
-            `${named(id)} ${absence.startsWith("unreachable") ? "became" : "was"} ${absence}.`,
-          );
-      } else if (gone !== undefined && absence === null) {
+      const sinceMs = away.get(id);
+      if (status === "removed" || (absence === null) === (sinceMs === undefined)) continue;
+      if (absence === null) {
         away.delete(id);
-        if (gone.sinceMs === null) continue;
-        yield incident(
-          frame,
-          "good",
-          `${named(id)} ${gone.hasRestarted ? "restarted and is back" : "is reachable again"} after ${duration(frame.timeMs - gone.sinceMs)}.`,
+        if (typeof sinceMs !== "number") continue;
+        const start = [...untoldStarts].findLast(
+          ({ fact, timeMs }) => fact.node === id && timeMs >= sinceMs && timeMs <= frame.timeMs + MAX_SKEW_MS,
         );
+        if (start !== undefined) untoldStarts.delete(start);
+        const news = start === undefined ? "is reachable again" : "restarted and is back";
+        yield incident(frame, "good", `${named(id)} ${news} after ${duration(frame.timeMs - sinceMs)}.`);
+        continue;
       }
+      const isUnreachable = absence.startsWith("unreachable");
+      // A `CurrentState` (a copy of a node's metrics) doesn't say when the absence began.
+      const isNews = frame.term > 0 && item.type !== "CurrentState" && !(isUnreachable && awaited.has(id));
+      const earlier = told.get(frame)?.id === id ? told.get(frame) : undefined;
+      away.set(id, isNews ? (earlier ?? frame).timeMs : null);
+      if (!isNews || earlier !== undefined) continue;
+      const stall = stallAt(frames.slice(i, i + MAX_EVIDENCE), id, frame.timeMs);
+      let news = `${isUnreachable ? "became" : "was"} ${absence}`;
+      if (stall !== undefined) {
+        told.set(stall.frame, { id, timeMs: frame.timeMs });
+        away.set(id, stall.sinceMs);
+        news = `became unreachable, because it ${stall.text}`;
+      } else if (absence === "stopped") news = "was shut down";
+      yield incident(frame, absence === "stopped" ? "info" : "warn", `${named(id)} ${news}.`);
     }
+  }
+  // If all members were down, nobody has missed the last of them.
+  for (const start of untoldStarts) {
+    const { node, metrics } = start.fact;
+    const first = frames.find(({ fact }) => fact.node === node && fact.metrics?.runId);
+    if (first?.fact.metrics?.runId !== metrics?.runId) yield incident(start, "info", `${named(node)} restarted.`);
   }
 }
 
@@ -376,7 +387,22 @@ function warnings(frames: readonly Frame[], told: Told, findings: Findings): Inc
     }
     group.last = frame;
   }
-  return groups.map(({ first, last }) => findings.warnings.get(first, last, () => warning(first, last.timeMs)));
+  return groups.flatMap(({ first, last }) => [
+    findings.warnings.get(first, last, () => warning(first, last.timeMs)),
+    ...reconnection(frames, last),
+  ]);
+}
+
+/** If `loss` reports a lost connection, returns the incident that ends it, once there is one. */
+function reconnection(frames: readonly Frame[], loss: Frame): Incident[] {
+  const { node, item: lost } = loss.fact;
+  if (lost.type !== "Disconnected" && lost.type !== "PeerUnreachable") return [];
+  const peer = lost.type === "PeerUnreachable" ? lost.peer : null;
+  const isEnd = (item: Item): boolean =>
+    peer === null ? item.type === "Connected" : item.type === "PeerRecovered" && item.peer === peer;
+  const end = frames.slice(countThrough(frames, loss)).find(({ fact }) => fact.node === node && isEnd(fact.item));
+  const news = peer === null ? `The page is connected to ${named(node)}` : `${named(node)} can reach ${named(peer)}`;
+  return end ? [incident(end, "good", `${news} again after ${duration(end.timeMs - loss.timeMs)}.`)] : [];
 }
 
 /** True if the warning or the cause of a problem is an incident already. */

@@ -86,6 +86,30 @@ describeInBrowser("the dashboard of real nodes", (openTab) => {
       expect(await shownLeader(page)).toBe(old);
     }));
 
+  it.each([
+    ["two", ["a", "b"]],
+    ["all", ["a", "b", "c"]],
+  ])("tells of each restart after %s members were killed and started together", (_, ids) =>
+    withCluster(scripts.file(COMMAND), async (cluster) => {
+      const page = await openPatientTab();
+      await page.goto(defined(cluster.members[2]).url);
+      await untilFollowed(page, ["a", "b", "c"]);
+      await page.locator(".headline", { hasText: "Healthy" }).waitFor();
+      for (const id of ids) {
+        cluster.processOf(id).kill();
+        await (id === "c" ? page.getByText("No node answers") : card(page, id, "down")).waitFor();
+        await currentNumbers(page, id).waitFor({ state: "detached" });
+      }
+      await Promise.all(cluster.members.filter(({ id }) => ids.includes(id)).map((each) => cluster.startMember(each)));
+      await untilFollowed(page, ids);
+      await page.locator(".headline", { hasText: "Healthy" }).waitFor();
+      const account = (await page.locator(".incident").allInnerTexts()).join("\n");
+      const idsIn = (pattern: RegExp): string[] => [...(account.match(pattern) ?? [])].sort();
+      expect(idsIn(/\w(?= restarted)/g)).toEqual(ids);
+      expect(idsIn(/(?<=is connected to )\w/g)).toEqual(idsIn(/(?<=has no connection to )\w/g));
+    }),
+  );
+
   it("advises on a single cut link, and says that writes go on until the last link of the majority is cut", () =>
     withProxiedCluster(scripts.file(COMMAND), async (cluster, network) => {
       const page = await openPatientTab();

@@ -8,6 +8,7 @@ export const START_MS = 1_700_000_000_000;
 export class ScriptedCluster {
   readonly events: RaftEvent[] = [];
   readonly #seqs = new Map<string, number>();
+  readonly #runs = new Map<string, number>();
   #term = 0;
   #index = 0;
 
@@ -24,12 +25,19 @@ export class ScriptedCluster {
       ...body(type, { term: this.#term, ...fields }),
       nodeId,
       seq,
-      runId: "run-1",
+      runId: `run-${this.#runs.get(nodeId) ?? 1}`,
       at: this.timeMs - START_MS,
       wallTime: this.timeMs,
     };
     this.events.push(event);
     return event;
+  }
+
+  /** Begins the next run of a node, and returns its first event. */
+  restart(nodeId: string): RaftEvent {
+    this.#runs.set(nodeId, (this.#runs.get(nodeId) ?? 1) + 1);
+    this.#seqs.delete(nodeId);
+    return this.emit(nodeId, "NodeStarted");
   }
 
   elect(leaderId: string, followers: string): void {
