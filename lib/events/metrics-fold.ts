@@ -1,7 +1,7 @@
 import { type OperatorFunction, pipe, scan, skipWhile } from "rxjs";
 import type { LogId, NodeId } from "../core/entry.js";
 import type { RaftEvent, RaftEventBody } from "../core/events.js";
-import { ruleFor } from "./metrics-rules.js";
+import { RULE_OF } from "./metrics-rules.js";
 import {
   initialMetrics,
   type LatencySummary,
@@ -41,7 +41,7 @@ export class MetricsFold {
     const { draft } = this;
     draft.seq = seq;
     this.isDirty = true;
-    const rule = ruleFor(event.type);
+    const rule = RULE_OF.get(event.type);
     if (rule === undefined) return;
     // A node's term never decreases (§5.1). But an event can carry an old term: the shell may create an event just
     // before a turn that advances the term. That event is then published after the turn's `TermAdvanced`.

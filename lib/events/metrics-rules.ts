@@ -1,10 +1,9 @@
 import { type Configuration, membersOf } from "../core/configuration.js";
 import type { LogIndex, NodeId, Term } from "../core/entry.js";
-import type { EventBodies, EventType, RaftEventBody } from "../core/events.js";
+import type { EventBodies, EventType } from "../core/events.js";
 import { NO_VERSIONS, versionsOf } from "../core/versions.js";
 import { AFTER_THE_END, APPLICATION_RULES, withNumbers } from "./application-metrics.js";
 import { addLatency, deepFrozen, type MetricsDraft } from "./metrics-fold.js";
-import type { Leadership, MembershipMetrics } from "./metrics.js";
 import { problemFoldFor, withProblems } from "./problems/fold.js";
 
 /** An event of kind `K`, without the fields that are added when it is published (`seq`, ids and times). */
@@ -121,11 +120,10 @@ const FOLD_RULES: { readonly [K in Exclude<EventType, keyof typeof APPLICATION_R
   InitialIgnored: changesNothing,
 
   MembershipAppended(draft, event) {
-    draft.membership = deepFrozen({ ...draft.membership, effective: event.configuration, effectiveIndex: event.index });
-    forgetRemovedPeers(draft);
+    setEffective(draft, event.configuration, event.index);
   },
   MembershipCommitted(draft, event) {
-    draft.membership = deepFrozen({ ...draft.membership, committed: event.configuration, committedIndex: event.index });
+    setCommitted(draft, event.configuration, event.index);
   },
   VersionsChanged(draft, { agreed, heldBackBy }) {
     draft.versions = deepFrozen({ own: draft.versions.own, agreed, heldBackBy });
@@ -138,8 +136,7 @@ const FOLD_RULES: { readonly [K in Exclude<EventType, keyof typeof APPLICATION_R
   LearnerPromoted: changesNothing,
   LearnerHeldBack: changesNothing,
   MembershipReverted(draft, event) {
-    draft.membership = deepFrozen({ ...draft.membership, effective: event.configuration, effectiveIndex: event.index });
-    forgetRemovedPeers(draft);
+    setEffective(draft, event.configuration, event.index);
   },
 
   // — Terms, votes and leadership —
@@ -189,9 +186,18 @@ const FOLD_RULES: { readonly [K in Exclude<EventType, keyof typeof APPLICATION_R
     draft.leaderId = null;
   },
 
-  LeadershipAcquired: foldLeadership,
-  LeadershipEstablished: foldLeadership,
-  LeaseChanged: foldLeadership,
+  /** `leadership` is frozen. It stays the same object if an event changes nothing. */
+  LeadershipAcquired(draft, { term, noopIndex }, at) {
+    draft.leadership = Object.freeze({ term, sinceAt: at, noopIndex, established: false, leaseValid: false });
+  },
+  LeadershipEstablished(draft) {
+    if (draft.leadership === null || draft.leadership.established) return;
+    draft.leadership = Object.freeze({ ...draft.leadership, established: true });
+  },
+  LeaseChanged(draft, event) {
+    if (draft.leadership === null || draft.leadership.leaseValid === event.valid) return;
+    draft.leadership = Object.freeze({ ...draft.leadership, leaseValid: event.valid });
+  },
   LeadershipLost(draft) {
     draft.leadership = null;
     draft.peers.clear();
@@ -242,8 +248,9 @@ const FOLD_RULES: { readonly [K in Exclude<EventType, keyof typeof APPLICATION_R
     if (event.last.index > draft.committed.index) draft.committed = event.last;
     draft.lastLog = event.lastLog;
     draft.persisted = event.persisted;
-    draft.membership = afterInstall(draft.membership, event.configuration, event.configurationIndex, event.last.index);
-    forgetRemovedPeers(draft);
+    setEffective(draft, event.configuration, event.configurationIndex);
+    if (event.configurationIndex <= event.last.index)
+      setCommitted(draft, event.configuration, event.configurationIndex);
     draft.counters.snapshotsReceived += 1;
   },
 
@@ -349,10 +356,10 @@ const FOLD_RULES: { readonly [K in Exclude<EventType, keyof typeof APPLICATION_R
 };
 
 /**
- * All rules as a `Map`, so that an unknown event type never finds a rule. In a plain object, a type such as
- * "constructor" would find an inherited property.
+ * All rules as a `Map`, so that an unknown event type, which a newer version may have added, never finds a rule. In a
+ * plain object, a type such as "constructor" would find an inherited property.
  */
-const RULE_OF: ReadonlyMap<string, FoldRule<EventType>> = new Map(
+export const RULE_OF: ReadonlyMap<string, FoldRule<EventType>> = new Map(
   [
     ...(Object.entries(FOLD_RULES) as [string, FoldRule<EventType>][]),
     ...Object.entries(APPLICATION_RULES).map(([type, numbersOf]): [string, FoldRule<EventType>] => [
@@ -373,55 +380,13 @@ function withProblemFold(rule: FoldRule<EventType>, type: EventType): FoldRule<E
   };
 }
 
-/**
- * Returns the rule for a kind of event. Returns undefined for an unknown kind, which a newer version may have added.
- */
-export function ruleFor(type: string): FoldRule<EventType> | undefined {
-  return RULE_OF.get(type);
+function setCommitted(draft: MetricsDraft, committed: Configuration, committedIndex: LogIndex): void {
+  draft.membership = deepFrozen({ ...draft.membership, committed, committedIndex });
 }
 
-function foldLeadership(draft: MetricsDraft, event: RaftEventBody, at: number): void {
-  draft.leadership = reduceLeadership(draft.leadership, event, at);
-}
-
-/**
- * Returns this node's leadership after an event, as a frozen object. Returns the same object if the event changes
- * nothing.
- */
-function reduceLeadership(leadership: Leadership | null, event: RaftEventBody, at: number): Leadership | null {
-  switch (event.type) {
-    case "LeadershipAcquired": {
-      const { term, noopIndex } = event;
-      return Object.freeze({ term, sinceAt: at, noopIndex, established: false, leaseValid: false });
-    }
-    case "LeadershipEstablished":
-      if (leadership === null || leadership.established) return leadership;
-      return Object.freeze({ ...leadership, established: true });
-    case "LeaseChanged":
-      if (leadership === null || leadership.leaseValid === event.valid) return leadership;
-      return Object.freeze({ ...leadership, leaseValid: event.valid });
-    case "LeadershipLost":
-      return null;
-    default:
-      return leadership;
-  }
-}
-
-function afterInstall(
-  before: MembershipMetrics,
-  effective: Configuration,
-  effectiveIndex: LogIndex,
-  lastIndex: LogIndex,
-): MembershipMetrics {
-  return deepFrozen(
-    effectiveIndex <= lastIndex
-      ? { effective, effectiveIndex, committed: effective, committedIndex: effectiveIndex }
-      : { ...before, effective, effectiveIndex },
-  );
-}
-
-/** Drops peers from `unreachable` once they are no longer in the effective configuration. */
-function forgetRemovedPeers(draft: MetricsDraft): void {
+/** Also drops peers from `unreachable` once they are no longer in the effective configuration. */
+function setEffective(draft: MetricsDraft, effective: Configuration, effectiveIndex: LogIndex): void {
+  draft.membership = deepFrozen({ ...draft.membership, effective, effectiveIndex });
   const members = membersOf(draft.membership.effective);
   for (const id of Object.keys(draft.unreachable))
     if (!members.includes(id)) draft.unreachable = without(draft.unreachable, id);
