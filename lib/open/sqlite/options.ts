@@ -1,5 +1,5 @@
 /** The options of `openDatabase`, and their checks. */
-import { unknownOptions } from "../../base/check.js";
+import { callback, flag, settingsOf, unknownOptions } from "../../base/check.js";
 import { ConfigError, type ConfigProblem } from "../../base/errors.js";
 import { misspeltOptions } from "../../base/nearest-name.js";
 import { isRecord } from "../../core/is-record.js";
@@ -92,14 +92,12 @@ const NAMES = [
 export function checkOptions(options: unknown): void {
   const problems = misspeltOptions(options, NAMES);
   if (isRecord(options)) {
-    const { node, queries, sessions = {}, onCreated, orm, pureQueries = false } = options;
+    const { node, queries, sessions = {} } = options;
     // `transactions: undefined` stays an error, because it usually comes from a wrong import.
     problems.push(...programProblems({ transactions: {}, ...options }), ...queryProblems(queries));
     problems.push(...unknownOptions(sessions, Object.keys(DEFAULT_SESSION_LIMITS), "sessions"));
-    for (const [option, value] of Object.entries({ onCreated, orm }))
-      if (value !== undefined && typeof value !== "function") problems.push({ option, value, allowed: "a function" });
-    if (typeof pureQueries !== "boolean")
-      problems.push({ option: "pureQueries", value: pureQueries, allowed: "true or false" });
+    const rules = { onCreated: callback(undefined), orm: callback(undefined), pureQueries: flag(false) };
+    settingsOf(options, rules, problems);
     if (!isRecord(node) || "stateMachine" in node)
       problems.push({ option: "node", value: node, allowed: "{ id, peers, dataDir }, without a stateMachine" });
   }
