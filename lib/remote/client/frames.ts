@@ -21,7 +21,6 @@ export interface Received {
 export class FrameReader {
   /** Null until a stream has sent it. */
   greeting: Greeting | null = null;
-  readonly #isFollowed: (id: number) => boolean;
   readonly #decode = frozenDecoder();
 
   /**
@@ -29,11 +28,9 @@ export class FrameReader {
    * @param baseline what the request has said that the client has.
    */
   constructor(
-    isFollowed: (id: number) => boolean,
+    private readonly isFollowed: (id: number) => boolean,
     private readonly baseline = new Baseline([], 0),
-  ) {
-    this.#isFollowed = isFollowed;
-  }
+  ) {}
 
   /** Returns `before` if the frame changes nothing. @throws the error of a stream's last frame. */
   after(before: Received | null, bytes: Uint8Array): Received | null {
@@ -42,9 +39,9 @@ export class FrameReader {
     if (frame.type === "greeting") this.greeting = frame;
     if (frame.type === "answers") {
       const view = frame.view === null ? null : this.after(before, frame.view);
-      const answers = new Map([...(before?.answers ?? [])].filter(([id]) => this.#isFollowed(id)));
+      const answers = new Map([...(before?.answers ?? [])].filter(([id]) => this.isFollowed(id)));
       for (const [id, news] of frame.answers) {
-        if (!this.#isFollowed(id)) continue;
+        if (!this.isFollowed(id)) continue;
         const { answer } = (answers.get(id) ?? {}) as { readonly answer?: unknown };
         answers.set(
           id,
