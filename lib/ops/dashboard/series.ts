@@ -1,4 +1,5 @@
 import type { RaftMetrics } from "../../index.js";
+import { historyIn } from "../../remote/watch/trusted-addresses.js";
 import { endOf, type Span } from "./facts.js";
 import type { History } from "./history.js";
 
@@ -38,7 +39,7 @@ export function seriesOf(history: History, { fromMs, toMs }: Span): Series {
     // node catches up, but those entries are not new writes.
     const committed = Math.max(0, ...[...before.values()].map((then) => then.committed.index));
     // Indexes of two histories can't be compared: a recovery or a restore skips trillions of them.
-    const histories = new Set([...before.values(), ...after.values()].map(historyOf).filter((id) => id !== 0));
+    const histories = new Set([...before.values(), ...after.values()].map(historyIn).filter((id) => id !== 0));
     const writes = Math.max(0, ...pairs.map(({ now }) => now.committed.index - committed));
     series.timesMs.push(timeMs);
     series.writes.push(committed > 0 && pairs.length > 0 && histories.size <= 1 ? writes / seconds : null);
@@ -48,8 +49,4 @@ export function seriesOf(history: History, { fromMs, toMs }: Span): Series {
     before = after;
   }
   return series;
-}
-
-function historyOf({ membership }: RaftMetrics): number {
-  return membership.effective.identity?.history ?? 0;
 }
