@@ -268,7 +268,7 @@ export interface StreamChange {
 /** Why a request was denied, as the `code` of its response. */
 export type Denial = "unauthorized" | "forbidden" | "host_not_allowed" | "cross_origin";
 
-export type CallKind = ApplicationEventBodies["CallsEnded"]["kind"];
+export type CallKind = "write" | "read";
 
 /**
  * - `done`: the write has taken effect, or the read has its answer.

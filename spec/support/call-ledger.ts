@@ -25,7 +25,7 @@ export class CallLedger {
     this.pending += 1;
     call.then(
       () => end("done"),
-      (error: Error) => end(OUTCOMES[error.name] ?? "failed"),
+      (error: unknown) => end(OUTCOMES[(error as Error).name] ?? "failed"),
     );
     return call;
   }

@@ -58,8 +58,17 @@ export class AlertGroups {
       .find((each) => due.some((other) => other === each || mayCause(each.problem, other.problem))) as Episode;
     // The name of one member that is down would make an outage look harmless.
     const outage = SILENCING.includes(cause.problem.code) ? news.find(({ problem }) => isOutage(problem)) : undefined;
-    if (outage?.stage === "pending") return resolved; // it fires or passes within `fireAfterMs`
-    return [...resolved, this.open(outage ?? cause, [...news, ...expected].sort(byCause))];
+    const named = [...news, ...expected].sort(byCause);
+    // An outage that has only just begun may pass. Otherwise it gets an alert of its own.
+    if (outage?.stage === "pending" && outage.listedMs < cause.listedMs / 2)
+      return [
+        ...resolved,
+        this.open(
+          cause,
+          named.filter((each) => each !== outage),
+        ),
+      ];
+    return [...resolved, this.open(outage ?? cause, named)];
   }
 
   private isNamed(episode: Episode): boolean {

@@ -44,7 +44,10 @@ const ignore = (): void => undefined;
 
 export const WORLDS: Readonly<Record<string, () => Promise<World>>> = {
   async "plain nodes with sessions"() {
-    const cluster = await openTestNodes({ stateMachine: () => withSessions(new ListMachine(), { resultCodec: msgpackCodec<number>() }), node: LIMITS });
+    const cluster = await openTestNodes({
+      stateMachine: () => withSessions(new ListMachine(), { resultCodec: msgpackCodec<number>() }),
+      node: LIMITS,
+    });
     const processes = await Promise.all(
       cluster.members.map(async (node) => {
         const session = await openSession(node, { clock: cluster.clock });
@@ -73,7 +76,7 @@ export const WORLDS: Readonly<Record<string, () => Promise<World>>> = {
     const { cluster, leader, follower, third } = await startThreadedStores();
     await cluster.clock.advance(250); // for the reports of the calls that have opened the sessions
     const members = [leader, follower, third].map(({ store }) => member(store.node as AnyNode, store, callsOf(store)));
-    const client = (await follower.connect({ hasState: true })) as RemoteStore<number, number>;
+    const client = await follower.connect({ hasState: true });
     return threadedWorldOf(cluster, [...members, clientOf(client, callsOf(client))]);
   },
 

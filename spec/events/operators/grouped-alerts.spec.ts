@@ -127,7 +127,7 @@ test.each<[string, Record<number, string>, string[]]>([
       100: "memberUnreachable b",
     },
     [
-      "40 critical: clusterUnavailable cluster, memberUnreachable a, memberUnreachable b",
+      "30 critical: clusterUnavailable cluster, memberUnreachable a, memberUnreachable b",
       "160 resolved: clusterUnavailable cluster",
       "160 warning: memberUnreachable b",
     ],
@@ -135,7 +135,12 @@ test.each<[string, Record<number, string>, string[]]>([
   [
     "a short outage doesn't take over the alert of a member that stays down",
     { 0: "memberUnreachable c", 29: "memberUnreachable c, clusterUnavailable", 31: "memberUnreachable c" },
-    ["31 warning: memberUnreachable c"],
+    ["30 warning: memberUnreachable c"],
+  ],
+  [
+    "but if it lasts, it gets its own",
+    { 0: "memberUnreachable c", 29: "memberUnreachable c, clusterUnavailable" },
+    ["30 warning: memberUnreachable c", "59 critical: clusterUnavailable cluster"],
   ],
   [
     "also if they fail one after the other",

@@ -59,7 +59,7 @@ describe("faults of a node in a thread of its own", () => {
     expect(fault).toBeInstanceOf(FatalError);
     expect((fault as FatalError).cause).toBe(cause);
     expect(read.status === "fulfilled" || read.reason instanceof StoppedError).toBe(true);
-    expect(events.at(-2)).toMatchObject({
+    expect(events.filter(({ type }) => type !== "CallsEnded").at(-2)).toMatchObject({
       type: "FatalErrorRaised",
       operation: "apply",
       error: "the machine is broken",
@@ -134,7 +134,10 @@ describe("faults of a node in a thread of its own", () => {
       leaderId: null,
       pendingProposals: 0,
     });
-    expect(events.slice(-2).map(({ type }) => type)).toEqual(["FatalErrorRaised", "NodeStopped"]);
+    expect(events.flatMap(({ type }) => (type === "CallsEnded" ? [] : type)).slice(-2)).toEqual([
+      "FatalErrorRaised",
+      "NodeStopped",
+    ]);
     expect(events.filter(({ type }) => type === "LeadershipLost")).toHaveLength(1);
     await node.stop();
     await expect(node.propose("x")).rejects.toThrow(new StoppedError("failed"));

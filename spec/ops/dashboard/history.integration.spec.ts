@@ -188,7 +188,8 @@ describe("a recording", () => {
 
   it("keeps the metrics, the incidents and the cursor of a thinned history", async () => {
     const { events, timeMs } = busyCluster(100, 30).failOver();
-    const history = historyOf(events, 500_000);
+    const history = historyOf(events, 245 * JSON.stringify(initialMetrics()).length); // checkpoints grow with the metrics
+    expect(history.thinnedUntilMs).not.toBeNull();
     const cursor = defined(history.facts.at(-30));
     const opened = await openRecording(await saveRecording({ history, endMs: timeMs, cursor }));
     expect(problemsOf(opened.history)).toBe("");

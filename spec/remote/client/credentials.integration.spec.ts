@@ -119,7 +119,7 @@ describe("a function `token` that has not answered yet", () => {
     if (how === "aborted") controller.abort();
     else await run(store.stop());
     await run(calls);
-    await advance(1);
+    await advance(250); // until `CallsEnded`
     expect([timers.size, login.refreshes]).toEqual([0, 1]);
   });
 

@@ -68,7 +68,7 @@ describe("the queries of a remote store", () => {
   });
 
   it("travel together, and share one read", async () => {
-    const read = jest.spyOn(cluster.member(balancer.member).store, "read");
+    const read = jest.spyOn(cluster.member(balancer.member).store.served, "read");
     expect(await cluster.run(Promise.all(upTo(100).map((i) => store.query("echo", i))))).toEqual(upTo(100));
     expect([responses.length, read.mock.calls.length]).toEqual([1, 1]);
   });

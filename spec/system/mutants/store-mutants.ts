@@ -63,7 +63,7 @@ export const STORE_MUTANTS: readonly Mutant[] = [
   {
     name: "sends a client its view without a linearizable read",
     file: "lib/remote/member/service.ts",
-    edits: [["store.read({ timeoutMs: FIRST_READ_MS })", "Promise.resolve()"]],
+    edits: [["store.served.read({ timeoutMs: FIRST_READ_MS })", "Promise.resolve()"]],
     circumstances: { ...STORES, plan: { ...STORES.plan, faults: ["crash", "isolation"], faultGapMs: [0, 600] } },
     expectedFailure: /a state never goes back/,
   },
@@ -72,8 +72,8 @@ export const STORE_MUTANTS: readonly Mutant[] = [
     file: "lib/remote/member/service.ts",
     edits: [
       [
-        "if (reads) await store.read({ timeoutMs });",
-        "if (reads) await (this.shared ??= store.read({ timeoutMs }).finally(() => (this.shared = null)));",
+        "if (reads) await store.served.read({ timeoutMs });",
+        "if (reads) await (this.shared ??= store.served.read({ timeoutMs }).finally(() => (this.shared = null)));",
       ],
     ],
     circumstances: QUERIES,

@@ -29,7 +29,7 @@ describe("disk faults", () => {
       });
     }
     expect(read.state).not.toBe("pending");
-    const types = cluster.events("a").map(({ type }) => type);
+    const types = cluster.events("a").flatMap(({ type }) => (type === "CallsEnded" ? [] : type));
     expect(types.slice(types.indexOf("LeadershipLost"))).toEqual([
       "LeadershipLost",
       "LeaderLost",

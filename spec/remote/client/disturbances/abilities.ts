@@ -115,7 +115,7 @@ export const ABILITIES: Readonly<Record<string, Ability>> = {
           audit(() => Promise.resolve()),
         )
         .subscribe(compare);
-      every(900, () => Promise.allSettled([store.read(), store.dispatch({ tick: world.state.tick } as never)]));
+      every(900, () => Promise.allSettled([store.read(), store.dispatch({ tick: world.state.tick })]));
       return { check: () => expect([differences, reportedIn(events)["read done"]]).toEqual([[], expect.any(Number)]) };
     },
   },
