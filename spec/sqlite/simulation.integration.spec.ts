@@ -4,7 +4,7 @@ import { missingIn, type SituationCounts, sumOf } from "./simulation/situations.
 import { describeWithSqlite } from "./support.js";
 
 /** If a change makes these miss a situation, `npm run simulate -- --simulation sqlite --seeds 1 --seed …` shows what others have. */
-const SEEDS = [1, 3, 5, 8, 10];
+const SEEDS = [1, 2, 3, 8, 10];
 
 jest.setTimeout(600_000); // one test simulates all seeds
 

@@ -115,7 +115,8 @@ export const ABILITIES: Readonly<Record<string, Ability>> = {
           audit(() => Promise.resolve()),
         )
         .subscribe(compare);
-      every(900, () => Promise.allSettled([store.read(), store.dispatch({ tick: world.state.tick })]));
+      every(1_900, () => Promise.allSettled([store.query("sight", null)]));
+      every(1_300, () => Promise.allSettled([store.dispatch({ tick: 0 })]));
       return { check: () => expect([differences, reportedIn(events)["read done"]]).toEqual([[], expect.any(Number)]) };
     },
   },
