@@ -33,9 +33,7 @@ const OF_SQLITE = [
   "SqliteVersionsChanged.isConflict",
   "StorageFull.isOnlyGrowthRefused",
   "StorageMeasured.databaseBytes",
-  "StorageMeasured.freeBytes",
   "StorageMeasured.isLogFull",
-  "StorageMeasured.marginBytes",
   "StorageMeasured.isGrowthRefused",
   "StorageMeasured.isApplyBlocked",
 ];

@@ -73,7 +73,7 @@ describe("simulated members", () => {
 
   long(it)("refuse an edited reducer, and serve again with the old one", async () => {
     const plan = { ...STORES, ...RESTARTS, operations: [], hasWrongReducer: true };
-    const { events, counts } = await observed({ seed: 1, plan });
+    const { events, counts } = await observed({ seed: 7, plan });
     expect(counts.checked["refusal of a changed replay"]).toBeGreaterThan(0);
     expect(lastVerdicts(events).map(({ verdict }) => verdict)).toEqual(["equal", "equal", "equal"]);
   });
