@@ -20,7 +20,12 @@ export const OVERLOAD_MUTANTS: readonly Mutant[] = [
   {
     name: "proposes a command that it has refused because of an overload",
     file: "lib/node/pending-calls.ts",
-    edits: [["return void refusal.catch((error: unknown) => caller.reject(error));", "refusal.catch(caller.reject);"]],
+    edits: [
+      [
+        "return void refusal.catch((error: unknown) => caller.reject(error));",
+        "refusal.catch((error) => caller.reject(error));",
+      ],
+    ],
     circumstances: OVERLOAD,
     expectedFailure: /refused proposals never take effect/,
   },
