@@ -2,7 +2,10 @@
 import { AccessError, ConfigError, TransportError } from "../../base/errors.js";
 
 /** A link's error for a call that has certainly reached no member, such as after a refused connection. */
-export class UnsentError extends TransportError {}
+export class UnsentError extends TransportError {
+  /** True if a member has returned the call before. A proxy may have doubled that request, and the copy may take effect. */
+  wasReturned = false;
+}
 
 /** A link's error for an answer that comes from no store, such as a 404, a redirect or a page. */
 export class NoStoreError extends ConfigError {

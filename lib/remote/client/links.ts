@@ -166,7 +166,8 @@ export class Links {
         const failure = classify(link, thrown, error, caller, answer !== undefined, isOvertaken);
         const { judgement, movesOn } = failure;
         const isAborted = attempt.signal?.aborted === true;
-        if (isAborted || (judgement === "again" && !(error instanceof UnsentError))) onDoubt?.(error);
+        const isUnsent = error instanceof UnsentError && !error.wasReturned;
+        if (isAborted || (judgement === "again" && !isUnsent)) onDoubt?.(error);
         // A member's own refusal concerns one call. That of a middleware or of `authorize` shuts its credentials out.
         if (answer === undefined && error instanceof AccessError && caller !== "option") {
           if (caller === "store") this.#problems.set(link, error.message);

@@ -37,15 +37,12 @@ export class Pipeline {
           continue;
         }
         failure ??= waiting.signal.aborted ? undefined : linkFailureIn(outcome);
-        if (failure !== undefined) rejectUnsent(left, failure, waiting);
+        if (failure !== undefined) rejectUnsent(left, returned, failure, waiting);
         left.delete(waiting);
         if ("answer" in outcome) waiting.resolve(outcome.answer);
-        // A token may be good for only one request. The next attempt gets a new one.
-        else if (returned.has(waiting) && outcome.error instanceof AccessError)
-          waiting.reject(new CallerError(outcome.error.message));
-        else waiting.reject(outcome.error);
+        else waiting.reject(returned.has(waiting) ? afterReturn(outcome.error) : outcome.error);
       }
-    if (failure !== undefined) rejectUnsent(left, failure);
+    if (failure !== undefined) rejectUnsent(left, returned, failure);
   }
 
   /** Groups the first actions by their credentials, and drops those whose callers have gone. */
@@ -87,7 +84,7 @@ export class Pipeline {
     });
   }
 
-  /** True if the action had no effect, and must be sent again. */
+  /** True if this request had no effect, so that the action must be sent again. */
   #noteReturn(answer: Answer): boolean {
     if (!("value" in answer && answer.value === null)) return false;
     this.#serialUntil = this.clock.now() + REORDER_MS;
@@ -106,10 +103,17 @@ function linkFailureIn(outcome: Outcome): string | undefined {
 }
 
 /** Lets actions follow a failed one into its next attempt, in place of overtaking it. */
-function rejectUnsent(left: Set<WaitingCall>, reason: string, before?: WaitingCall): void {
+function rejectUnsent(left: Set<WaitingCall>, returned: Set<WaitingCall>, reason: string, before?: WaitingCall): void {
   for (const waiting of left) {
     if (waiting === before) return;
     left.delete(waiting);
-    waiting.reject(new UnsentError(reason));
+    waiting.reject(Object.assign(new UnsentError(reason), { wasReturned: returned.has(waiting) }));
   }
+}
+
+function afterReturn(error: unknown): unknown {
+  // A token may be good for only one request. The next attempt gets a new one.
+  const isOfCaller = error instanceof AccessError || error instanceof CallerError;
+  if (!isOfCaller && !(error instanceof UnsentError)) return error;
+  return Object.assign(new (isOfCaller ? CallerError : UnsentError)(error.message), { wasReturned: true });
 }
