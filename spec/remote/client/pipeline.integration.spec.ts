@@ -1,6 +1,6 @@
 /** A burst of actions of one user, each with a new token. */
 import { pause } from "../../../lib/base/waits.js";
-import { AccessError } from "../../../lib/index.js";
+import { AccessError, ProposalIndeterminateError } from "../../../lib/index.js";
 import type { Call } from "../../../lib/remote/member/protocol.js";
 import { Dice } from "../../../lib/testing/simulation/plan.js";
 import { loginOf } from "./disturbances/gateway.js";
@@ -84,6 +84,26 @@ describe.each(["crashes", "freezes"])("whose member %s", (fault) => {
     expect(applied()).toEqual(NOTES);
   });
 });
+
+test.each([429, 401])(
+  "leaves a returned action in doubt if %i stops its next request, since a copy may apply",
+  async (status) => {
+    await open("process", 20);
+    for (const { service } of world.cluster.running) {
+      const answer = service.answer.bind(service);
+      service.answer = async (call, ...rest) => {
+        if ((call as Call).type !== "dispatchAfter") return answer(call, ...rest);
+        await answer(call, ...rest); // a proxy's copy of the request
+        world.conditions.status = status;
+        return { value: null };
+      };
+    }
+    const calls = ["first", "second"].map((note) => store.dispatch({ note }, { timeoutMs: 1_000 }));
+    const [, second] = await world.cluster.run(Promise.allSettled(calls));
+    expect(applied()).toEqual(["first", "second"]);
+    expect(second).toMatchObject({ reason: expect.any(ProposalIndeterminateError) as unknown });
+  },
+);
 
 describe("with members that return each pipelined action", () => {
   async function openReturning(count: number): Promise<void> {

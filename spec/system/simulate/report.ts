@@ -161,7 +161,7 @@ export function coverageOf(counts: SimulationCounts): Coverage {
     // Only `plan.endsWithMistake` restores a node, or is sure to delay an election. spec/testing/mistakes.spec.ts sets it.
     // No simulated node saves a backup to a file. spec/cli/backup.integration.spec.ts covers that.
     // The simulated programs give no cause for a process warning. spec/events/warnings.integration.spec.ts covers `WarningRaised`.
-    // Only the events of members are counted, so a client's `PresenceLost` is not. The table of disturbances covers it.
+    // No simulated client has a `presence`. The table of disturbances covers `PresenceLost`.
     // No simulated node is traced. spec/ops/telemetry covers that.
     ...EVENT_TYPES.filter(
       (type) =>
