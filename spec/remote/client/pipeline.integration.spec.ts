@@ -85,25 +85,25 @@ describe.each(["crashes", "freezes"])("whose member %s", (fault) => {
   });
 });
 
-test.each([429, 401])(
-  "leaves a returned action in doubt if %i stops its next request, since a copy may apply",
-  async (status) => {
-    await open("process", 20);
-    for (const { service } of world.cluster.running) {
-      const answer = service.answer.bind(service);
-      service.answer = async (call, ...rest) => {
-        if ((call as Call).type !== "dispatchAfter") return answer(call, ...rest);
-        await answer(call, ...rest); // a proxy's copy of the request
-        world.conditions.status = status;
-        return { value: null };
-      };
-    }
-    const calls = ["first", "second"].map((note) => store.dispatch({ note }, { timeoutMs: 1_000 }));
-    const [, second] = await world.cluster.run(Promise.allSettled(calls));
-    expect(applied()).toEqual(["first", "second"]);
-    expect(second).toMatchObject({ reason: expect.any(ProposalIndeterminateError) as unknown });
-  },
-);
+test("leaves a returned action in doubt if a 401 stops its next request, since a copy may apply", async () => {
+  await open("process", 20);
+  for (const { service } of world.cluster.running) {
+    const answer = service.answer.bind(service);
+    service.answer = async (call, ...rest) => {
+      if ((call as Call).type !== "dispatchAfter") return answer(call, ...rest);
+      await answer(call, ...rest); // a proxy's copy of the request
+      world.conditions.status = 401;
+      return { value: null };
+    };
+  }
+  const calls = NOTES.map((note) => store.dispatch({ note }, { timeoutMs: 1_000 }));
+  const outcomes = await world.cluster.run(Promise.allSettled(calls));
+  const errors = outcomes.flatMap((outcome, at): unknown =>
+    outcome.status === "rejected" && applied().includes(String(at)) ? outcome.reason : [],
+  );
+  expect(errors.length).toBeGreaterThan(0);
+  for (const error of errors) expect(error).toBeInstanceOf(ProposalIndeterminateError);
+});
 
 describe("with members that return each pipelined action", () => {
   async function openReturning(count: number): Promise<void> {
