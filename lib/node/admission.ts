@@ -171,7 +171,7 @@ export class Admission implements WriteAdmission {
     overload.clientLimitMs = Math.max(overload.clientLimitMs, this.peers.limitMsAt(now));
     if (canFailOver && limitMs > SIMILAR_LIMIT * overload.clientLimitMs) return null; // the client moves on by itself
     this.arrivals += 1;
-    return this.refusalIn(overload, limitMs);
+    return this.refusalIn(overload, now, limitMs);
   }
 
   private review(overload: Overload, now: number, hasOwnQueue: boolean): void {
@@ -221,11 +221,13 @@ export class Admission implements WriteAdmission {
   }
 
   /** A member that is far behind also goes by its forecast. Otherwise an overload has twice as many unknown outcomes. */
-  private refusalIn(overload: Overload, limitMs: number): Promise<never> | null {
+  private refusalIn(overload: Overload, now: number, limitMs: number): Promise<never> | null {
     if (limitMs > SIMILAR_LIMIT * overload.limitMs) return null;
     const entryMs = faster(this.pace.entryMs, overload.pace.entryMs);
     const waitMs = this.forecastMs({ entryMs, writeMs: faster(this.pace.writeMs, overload.pace.writeMs) });
-    if (waitMs <= shortQueueMs(Math.min(limitMs, overload.limitMs))) return null;
+    // The entries of a long slice count as waiting until its end. Without this allowance, the queue would run dry.
+    const doneMs = this.meters.entries.underWayMs(now);
+    if (waitMs - doneMs <= shortQueueMs(Math.min(limitMs, overload.limitMs))) return null;
     this.refused += 1;
     return (this.refusal ??= withoutContext(() => this.refuse(overload, waitMs)));
   }

@@ -14,6 +14,11 @@ export class PaceMeter {
   msPerItem = 0;
   private readings: Reading[] = [];
 
+  /** How long the next items have been under way. A stall doesn't count, because it brings them no closer to their end. */
+  underWayMs(now: number): number {
+    return Math.min(now - (this.readings.at(-1)?.at ?? now), STALL_MS);
+  }
+
   note(at: number, count: number): void {
     const { readings } = this;
     if (count <= (readings.at(-1)?.count ?? -Infinity)) return;

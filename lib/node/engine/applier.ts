@@ -6,13 +6,14 @@ import type { ApplyEffect } from "../../core/turn.js";
 import type { AppliedRange } from "./calls/proposals.js";
 import { commandsOf, type DecodedBatch, type CommandRun, commandRunsOf } from "./command-runs.js";
 import { APPLY_RUNS, type NodeContext } from "./context.js";
+import { AsyncSliceLength, SliceLength } from "./slice-length.js";
 import { MAX_BUSY_MS } from "./turn-loop.js";
 
 /**
  * Applies committed entries to the state machine, in log order. The core hands out one batch at a time. If the entries
  * are in memory and the state machine returns its results synchronously, no promise is created. Entries that are no
- * longer in memory are read from storage, about `maxApplyBytes` at a time. If a batch would block the thread for too
- * long, it is split into slices, with one `apply` call for each slice.
+ * longer in memory are read from storage, about `maxApplyBytes` at a time. If a batch would block the thread or its
+ * callers for too long, it is split into slices, with one `apply` call for each slice.
  */
 export class Applier {
   /** Resolves when the current batch has been applied. Null unless a batch is being applied asynchronously. */
@@ -21,6 +22,7 @@ export class Applier {
   private isInside = false;
   private isClosed = false;
   private readonly slices = new SliceLength();
+  private readonly asyncSlices = new AsyncSliceLength();
   /** The entries of the latest slice. */
   private entries = Entries.NONE;
   /** The readers of the live state, for which the next slice waits. */
@@ -145,8 +147,9 @@ export class Applier {
   }
 
   private sliceLengthAt(first: LogIndex): number {
-    const { stop, slices } = this;
-    return stop === null || stop.index < first ? slices.length : Math.min(slices.length, stop.index - first + 1);
+    const { stop } = this;
+    const length = Math.min(this.slices.length, this.asyncSlices.length);
+    return stop === null || stop.index < first ? length : Math.min(length, stop.index - first + 1);
   }
 
   private applyEntries(entries: Entries): Promise<void> | undefined {
@@ -167,6 +170,7 @@ export class Applier {
       this.runningSince = Infinity;
       this.node.watch.latestChange = null;
       if (count > 0) this.slices.measure(count, APPLY_RUNS in stateMachine ? stateMachine.blockedMs : blockedMs);
+      if (count > 0) this.asyncSlices.measure(count, applyMs);
       this.onApplied({ entries, results: alignResults(entries, count, values) }, applyMs);
       if (this.stop !== null) this.reach(this.stop, entries);
     };
@@ -193,38 +197,6 @@ export class Applier {
     return stateMachine.apply(
       commandsOf(runs as readonly CommandRun<unknown>[] as readonly CommandRun<DecodedBatch>[], commandCodec),
     );
-  }
-}
-
-/** One slice should block the state machine's thread for at most this long. */
-const SLICE_MS = 4;
-/** The number of commands in the first slice of a burst. It is small because the cost per command is not known yet. */
-const FIRST_SLICE_LENGTH = 16;
-
-/** Chooses the number of commands in the next slice based on how long the previous slice took. */
-class SliceLength {
-  length = FIRST_SLICE_LENGTH;
-  /**
-   * The estimated time that every `apply` call takes regardless of its length, for example for a synchronous database
-   * commit. Shorter slices can't avoid this time. So the time budget of a slice is `SLICE_MS` or `2 * fixedMs`,
-   * whichever is longer. This leaves at least half of the budget for the commands.
-   *
-   * The estimate is the duration of the latest slice with a single command. That duration may be an outlier, so each
-   * slice with several commands lowers the estimate by at least 1 %.
-   */
-  private fixedMs = 0;
-  /** Slow writes alternate with cheap renewals and repeats, so slices stay short for this many commands after a slow one. */
-  private waryFor = 0;
-
-  measure(commands: number, blockedMs: number): void {
-    this.fixedMs = commands === 1 ? blockedMs : Math.min(0.99 * this.fixedMs, blockedMs);
-    const affordable = (commands * Math.max(SLICE_MS, 2 * this.fixedMs)) / blockedMs;
-    this.waryFor = blockedMs - this.fixedMs >= commands * SLICE_MS ? 256 : this.waryFor - commands;
-    // Slices grow step by step, because the next commands may be slower. A renewal amid slow writes says little of them.
-    const cautious =
-      this.length < FIRST_SLICE_LENGTH ? 2 * this.length : Math.max(FIRST_SLICE_LENGTH, 4 * commands, this.length / 2);
-    const isWary = this.waryFor > 0 && this.fixedMs < SLICE_MS; // a fixed cost that varies would pass for slow commands
-    this.length = Math.max(1, Math.floor(Math.min(affordable, cautious, isWary ? FIRST_SLICE_LENGTH : Infinity)));
   }
 }
 

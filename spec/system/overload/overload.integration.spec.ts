@@ -71,6 +71,9 @@ describe("a cluster that gets more writes than it can take", () => {
   long(
     test.each<Row>([
       ["a plain node", "members", 3],
+      ["an async node", "members", 1.5],
+      ["an async node", "members", 3],
+      ["an async node", "members", 5],
       ["a session", "members", 1.5],
       ["a reducer", "members", 1.5],
       ["a reducer", "members", 3],
@@ -101,6 +104,19 @@ describe("a cluster that gets more writes than it can take", () => {
       expect([[...connections], codes.has("unfit"), codes.has("memberBehind")]).toEqual([["live"], true, false]);
     },
   );
+
+  it.each([20, 100, 500])("keeps an async apply of %d ms busy, and its calls short, under bursts", async (costMs) => {
+    await using cluster = await BusyCluster.open("an async node", emptyDirectory);
+    for (const { id } of cluster.members) cluster.costMs[id] = costMs;
+    const load = new Load(cluster);
+    while (load.now < 90_000) {
+      for (const { write } of cluster.members) void load.burst(write, 500 / costMs);
+      await cluster.drive(cluster.sleep(500));
+    }
+    const steady = load.endedBetween(60_000, 90_000);
+    expect(Object.keys(outcomesOf(steady)).sort()).toEqual(["OverloadedError", "ok"]);
+    expect(outcomesOf(steady)["ok"]).toBeGreaterThan((0.9 * 30_000) / costMs);
+  });
 
   it("reorders nothing, and refuses with a time to retry and a free key", async () => {
     await using cluster = await BusyCluster.open("a reducer", emptyDirectory);
