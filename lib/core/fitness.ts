@@ -24,6 +24,7 @@ export class Fitness {
   unfitSince = -Infinity;
   /** The trouble that the node has reported, because the core can't see it. */
   trouble: HealthInput["trouble"] = null;
+  applyPace: HealthInput["applyPace"] = "quick";
   readonly lag = new ApplyLag();
   /** True if this server has begun to hand over since it became unfit. */
   isHandingOver = false;
@@ -33,7 +34,8 @@ export class Fitness {
   relapses = 0;
 }
 
-export function handleHealth(raft: RaftState, { trouble }: HealthInput): void {
+export function handleHealth(raft: RaftState, { trouble, applyPace }: HealthInput): void {
+  raft.fitness.applyPace = applyPace;
   raft.fitness.trouble = trouble;
   judgeFitness(raft);
 }
@@ -63,10 +65,11 @@ export function judgeFitness(raft: RaftState): void {
 
 /** The gravest reason why this server is unfit; null if there is none. */
 function unfitReason(raft: RaftState): UnfitReason | null {
-  const { trouble, lag } = raft.fitness;
+  const { trouble, lag, applyPace } = raft.fitness;
   if (isOnlyVoter(raft.configuration, raft.id)) return null;
   if (raft.isStorageFull && trouble !== "outdated") return "storageFull";
-  return trouble ?? lag.reason ?? (raft.leadership !== null && isLastResort(raft) ? "electionsPaused" : null);
+  const behind = lag.reason ?? (applyPace === "stalled" ? "lagging" : null);
+  return trouble ?? behind ?? (raft.leadership !== null && isLastResort(raft) ? "electionsPaused" : null);
 }
 
 /** A handover counts as a relapse if the server recovered from the previous one within this many election timeouts. */

@@ -177,8 +177,9 @@ export class RaftState {
    * elections are paused, or it has recently given up its leadership.
    */
   get acceptsLeadership(): boolean {
-    const { reason, lag } = this.fitness;
-    return reason === null && !lag.isSlow && !this.electionsPaused && this.now >= this.noLeadershipBefore;
+    const { reason, lag, applyPace } = this.fitness;
+    const keepsUp = !lag.isSlow && applyPace === "quick";
+    return reason === null && keepsUp && !this.electionsPaused && this.now >= this.noLeadershipBefore;
   }
 
   /** The last durable entry. Elections compare this entry, not the last one in memory (§5.4.1). */

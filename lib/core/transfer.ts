@@ -106,7 +106,7 @@ function refuseTransfer(raft: RaftState, id: number, to: NodeId | null, reason: 
 
 function unwillingReason({ id, isStorageFull }: PeerProgress): string {
   if (isStorageFull) return `the disk of ${id} is full`;
-  return `${id} does not accept leadership now: it is unfit, its elections are paused, or it has just stepped down`;
+  return `${id} does not accept leadership now: it is unfit or applies slowly, its elections are paused, or it has just stepped down`;
 }
 
 /** True if this server leads and has told `candidate` to campaign. */

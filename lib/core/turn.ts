@@ -120,6 +120,8 @@ export interface HealthInput {
     | "applicationHung"
     | "applicationBehind"
     | null;
+  /** `ApplyLag` can't judge calls of `apply` that take several seconds each, or never end. So the node watches those. */
+  readonly applyPace: "quick" | "slow" | "stalled";
 }
 
 /** The state machine has applied every entry through `through`. */

@@ -198,6 +198,59 @@ describe("a slow state machine", () => {
   });
 });
 
+describe("an async apply that hangs, or takes many seconds for each call", () => {
+  /** Whoever leads runs the job, whose proposals are the only calls. */
+  async function runJob(seconds: number, everySeconds: number): Promise<void> {
+    for (let second = 0; second < seconds; second += everySeconds) {
+      for (const { node } of cluster.runs) if (node.metrics.value.role === "leader") outcomeOf(node.propose("x"));
+      await cluster.advance(1_000 * everySeconds);
+    }
+  }
+
+  /** Lets the calls end, which the stop of a node waits for. */
+  async function openWithCosts(costsOf: () => Record<string, number>): Promise<AsyncDisposable> {
+    await open();
+    costMs = costsOf();
+    return { [Symbol.asyncDispose]: () => ((costMs = {}), cluster.advance(600_000)) };
+  }
+
+  const cases = [
+    [600_000, 1],
+    [20_000, 1],
+    [6_000, 1],
+    [15_000, 30],
+  ];
+
+  test.each(cases)("makes a leader hand over: %d ms for a command, every %d s", async (ms, everySeconds) => {
+    await using _ = await openWithCosts(() => ({ [leader.id]: ms }));
+    await runJob(90, everySeconds);
+    const successor = await cluster.leader();
+    expect([successor.id === leader.id, transfers()]).toEqual([false, 1]);
+    expect(cluster.eventsOf(leader.id, "NodeUnfit")).toMatchObject([{ reason: "lagging" }]);
+    const write = outcomeOf(successor.node.propose("y"));
+    await cluster.advance(100);
+    expect(write.value).toBeDefined();
+  });
+
+  test.each(cases)("moves no leadership if all are that slow: %d ms, every %d s", async (ms, everySeconds) => {
+    await using _ = await openWithCosts(() => ({ [leader.id]: ms, [follower.id]: 0.9 * ms, [third.id]: 1.1 * ms }));
+    await runJob(300, everySeconds);
+    expect(cluster.eventsOf(leader.id, "NodeUnfit")).not.toEqual([]);
+    expect(transfers()).toBe(0);
+  });
+
+  test("leaves the member fit, and willing to lead, once the call has ended", async () => {
+    await using _ = await openWithCosts(() => ({ [follower.id]: 50_000 }));
+    await burst(1);
+    await cluster.advance(47_000);
+    expect(reasonOf(follower)).toBe("lagging");
+    await cluster.advance(5_000);
+    outcomeOf(leader.node.transferLeadership(follower.id));
+    await cluster.advance(1_000);
+    expect([reasonOf(follower), follower.node.metrics.value.role]).toEqual([null, "leader"]);
+  });
+});
+
 describe("a cluster in which all nodes are unfit", () => {
   test("keeps its leader while state machines of about the same speed are behind", async () => {
     await open();

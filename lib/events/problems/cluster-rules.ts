@@ -50,7 +50,7 @@ export const CLUSTER_PROBLEMS = {
     message: "The state machine of <node> doesn't finish applying its entries.",
     nextStep: "Find what its `apply` or `snapshot` waits for, and restart <node>.",
     about:
-      "One call of `apply` has lasted for 45 seconds, with its wait for a snapshot. Or calls of `apply` have taken several seconds each for that long, while writes or reads time out.",
+      "One call of `apply` has lasted for 45 seconds, with its wait for a snapshot. Or calls of `apply` have taken several seconds each for that long, while writes or reads time out. The member is then unfit, so a leader hands over if another voter is quick.",
     blocksCalls: true,
     stopsCalls: true,
   },

@@ -1,3 +1,4 @@
+import type { HealthInput } from "../../core/turn.js";
 import type { Applier } from "./applier.js";
 import type { ClientCalls } from "./calls/client-calls.js";
 import type { NodeContext } from "./context.js";
@@ -13,6 +14,11 @@ const GAP_MS = 45_000;
 
 /** Lists `applyStalled`. A state machine whose promise never settles leaves its thread free, so nothing else notices. */
 export class ApplyWatch {
+  /**
+   * A stalled member is unfit. A slow one only declines leadership: it may merely lack the callers whose timeouts would
+   * make it stalled, and leadership would then wander.
+   */
+  pace: HealthInput["applyPace"] = "quick";
   private readonly problems: ProblemList;
   private batch = { through: 0, sinceAt: 0 };
   /** Null unless the latest batches were slow. */
@@ -44,6 +50,9 @@ export class ApplyWatch {
     }
     const { slow } = this;
     const isTooSlow = slow?.isRepeated === true && slow.lastAt - slow.sinceAt >= STALL_MS;
-    this.problems.replace(batchMs >= STALL_MS || (isTooSlow && now - this.calls.timedOutAt <= GAP_MS) ? [{}] : []);
+    const isStalled = batchMs >= STALL_MS || (isTooSlow && now - this.calls.timedOutAt <= GAP_MS);
+    const isSlow = batchMs >= SLOW_MS || slow?.isRepeated === true;
+    this.pace = isStalled ? "stalled" : isSlow ? "slow" : "quick";
+    this.problems.replace(isStalled ? [{}] : []);
   }
 }

@@ -266,7 +266,7 @@ describe("S56 a transfer to an up-to-date follower is immediate; the leader wait
       [
         "refused",
         "b",
-        "b does not accept leadership now: it is unfit, its elections are paused, or it has just stepped down",
+        "b does not accept leadership now: it is unfit or applies slowly, its elections are paused, or it has just stepped down",
       ],
     ]);
     expect(refusal(cluster)).toBeNull();
@@ -299,7 +299,7 @@ describe("S56 a transfer to an up-to-date follower is immediate; the leader wait
       [
         "aborted",
         "b",
-        "b does not accept leadership now: it is unfit, its elections are paused, or it has just stepped down",
+        "b does not accept leadership now: it is unfit or applies slowly, its elections are paused, or it has just stepped down",
       ],
     ]);
     expect([refusal(cluster), cluster.status("a").leadership?.leaseValid]).toEqual([null, true]);
