@@ -120,7 +120,7 @@ export class Feed {
 
   #poll(link: Link): Observable<boolean> {
     const { body, reader, floor } = this.replica.conditionalRequest();
-    return this.links.ask(link, { type: "read", timeoutMs: SILENCE_MS - BUFFERED_MS, ...body }).pipe(
+    return this.links.ask(link, { type: "read", isPoll: true, timeoutMs: SILENCE_MS - BUFFERED_MS, ...body }).pipe(
       tap((reply) => {
         if (!reply?.value) return;
         const received = this.replica.sharing(reader.after(null, reply.value as Uint8Array));

@@ -138,7 +138,7 @@ export interface Calls {
   stay: [OfSession, WillStanding];
   close: [OfSession, null];
   /** The answer is the first frame of a stream; null if the client has that of the index `known` already. */
-  read: [{ readonly known?: LogIndex; readonly following?: Following }, Uint8Array | null];
+  read: [{ readonly known?: LogIndex; readonly isPoll?: boolean; readonly following?: Following }, Uint8Array | null];
   /** The answer is an encoded `view` frame. In a batch, it is null if the client must send the query again. */
   query: [QueryRequest, Uint8Array];
   /** Replaces the queries of the caller's stream. The answer is false if this member has no such stream. */

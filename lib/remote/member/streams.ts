@@ -68,6 +68,7 @@ interface StreamsParts {
   readonly runId: string;
   readonly clock: Clock;
   readonly shown: Served<unknown, unknown>["shown"];
+  readonly catchUp: () => void;
   /** See `NodeInternals.promptEntries`. */
   readonly promptEntries: Demand;
   readonly views: Views;
@@ -179,7 +180,9 @@ export class Streams {
   /** Tells a client at once of the state that includes its action. */
   flush(caller: Caller, user: string): void {
     const stream = this.open.get(keyOf(caller, user));
-    if (!stream?.hasBegun || stream.toldIndex === this.parts.shown.value.index) return;
+    if (!stream?.hasBegun) return;
+    this.parts.catchUp();
+    if (stream.toldIndex === this.parts.shown.value.index) return;
     stream.isOwed = true;
     this.send(stream);
   }

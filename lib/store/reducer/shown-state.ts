@@ -1,5 +1,7 @@
-import { BehaviorSubject } from "rxjs";
+import { BehaviorSubject, type Observable } from "rxjs";
+import { withoutContext } from "../../base/async-context.js";
 import { isEqual } from "../../base/codec/patch.js";
+import { type Clock, systemClock } from "../../base/ports.js";
 import type { LogIndex } from "../../core/entry.js";
 import type { Evolution } from "./evolution.js";
 
@@ -8,6 +10,8 @@ export interface Shown<S> {
   readonly index: LogIndex;
   /** True if only the index is new. Remote stores need every index, but subscribers of `state` only new states. */
   readonly isRepeat?: true;
+  /** True if the first look at `state` runs the `up` of a pending migration. */
+  readonly isOnDemand?: true;
   /** True if a snapshot has brought the state. */
   readonly isRestored?: true;
   /** True if a snapshot has replaced the rows of a database. `state` doesn't show whether they differ. */
@@ -19,7 +23,7 @@ export interface Shown<S> {
  * which the reset before a restore emits. But a member whose replay has gone wrong gets the leader's state, and that may
  * have the same index.
  */
-export function supersedes<S>(next: Shown<S>, shown: Shown<S>): boolean {
+function supersedes<S>(next: Shown<S>, shown: Shown<S>): boolean {
   if (next.index !== shown.index) return next.index > shown.index;
   if (next.index === 0) return false;
   return next.hasNewRows === true || (next.isRestored === true && !isEqual(shown.state, next.state, 0));
@@ -74,9 +78,49 @@ export class ShownState<S> {
     };
     return {
       index,
+      isOnDemand: true,
       get state() {
         return (known ??= { state: migrated() }).state;
       },
     };
   }
+}
+
+/** `up` gets a fifteenth of the thread. The credit spares a cheap one any rest. A longer rest would be due to a paused process. */
+const REST = { factor: 15, creditMs: 300, maxMs: 60_000 };
+
+/** While a migration is pending, each state that is looked at costs an `up`. So watchers skip states after a slow one. */
+export function pacedState<S>(current: BehaviorSubject<Shown<S>>, clock: Clock, ended: Observable<never>) {
+  let latest = current.value;
+  let restsUntil = -Infinity;
+  let cancelTimer: (() => void) | null = null; // null unless `latest` is held back
+  const timed = (next: Shown<S>): Shown<S> => ({
+    index: next.index,
+    get state() {
+      const [startedAt, reallyAt] = [clock.now(), systemClock.now()];
+      const { state } = next;
+      const ms = clock.now() - startedAt;
+      // A virtual clock stands still, and causes no rest. That of a test cluster sees only the beginning of a long call.
+      const costMs = ms === 0 ? 0 : Math.max(ms, systemClock.now() - reallyAt);
+      restsUntil = Math.max(restsUntil, startedAt - REST.creditMs) + Math.min(REST.maxMs, REST.factor * costMs);
+      return state;
+    },
+  });
+  const shown = new BehaviorSubject(latest.isOnDemand ? timed(latest) : latest);
+  const publish = (): void => {
+    cancelTimer?.();
+    [cancelTimer, restsUntil] = [null, Math.min(restsUntil, clock.now())];
+    shown.next(latest.isOnDemand ? timed(latest) : latest);
+  };
+  const catchUp = (): void => (cancelTimer === null ? undefined : withoutContext(publish));
+  current.subscribe((next) => {
+    if (!supersedes(next, latest)) return;
+    if (next.isRepeat) catchUp(); // subscribers skip a repeat, so they need the state that it repeats
+    latest = next;
+    const restMs = next.isOnDemand ? restsUntil - clock.now() : 0;
+    if (restMs > 0) cancelTimer ??= clock.schedule(restMs, catchUp);
+    else publish();
+  });
+  ended.subscribe({ error: catchUp, complete: catchUp });
+  return { shown, catchUp, latest: () => latest };
 }

@@ -72,8 +72,8 @@ export const STORE_MUTANTS: readonly Mutant[] = [
     file: "lib/remote/member/service.ts",
     edits: [
       [
-        "if (reads) await store.served.read({ timeoutMs });",
-        "if (reads) await (this.shared ??= store.served.read({ timeoutMs }).finally(() => (this.shared = null)));",
+        'if (how !== "none") await store.served[how]({ timeoutMs });',
+        'if (how !== "none") await (this.shared ??= store.served[how]({ timeoutMs }).finally(() => (this.shared = null)));',
       ],
     ],
     circumstances: QUERIES,
