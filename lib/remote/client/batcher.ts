@@ -38,6 +38,9 @@ const BATCH_CLOCK: BatchClock = {
   yield: (callback) => (typeof setImmediate === "function" ? setImmediate : queueMicrotask)(callback),
 };
 
+/** A lone read must not wait for a round of the event loop. */
+export const READ_CLOCK: BatchClock = { ...BATCH_CLOCK, yield: (callback) => void Promise.resolve().then(callback) };
+
 export type BatchClock = Pick<Clock, "now" | "yield">;
 
 /**

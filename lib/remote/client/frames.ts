@@ -13,6 +13,7 @@ export interface Received {
   readonly view: unknown;
   /** True if the view has come whole, and so shares nothing with earlier ones. */
   readonly isWhole: boolean;
+  readonly tag?: string | undefined;
   /** By the id of the query. Null if the member has sent only a view. */
   readonly answers: ReadonlyMap<number, Outcome> | null;
 }
@@ -25,11 +26,12 @@ export class FrameReader {
 
   /**
    * @param isFollowed false for the id of a query that nobody waits for any more.
-   * @param baseline what the request has said that the client has.
+   * @param baseline what the request has said that the client has, and `tagged` the views whose tags it has named.
    */
   constructor(
     private readonly isFollowed: (id: number) => boolean,
     private readonly baseline = new Baseline([], 0),
+    private readonly tagged?: ReadonlyMap<string, unknown>,
   ) {}
 
   /** Returns `before` if the frame changes nothing. @throws the error of a stream's last frame. */
@@ -50,9 +52,10 @@ export class FrameReader {
       }
       return { view: before?.view, isWhole: false, ...view, index: frame.index, answers };
     }
-    if (frame.type !== "view" && (frame.type !== "patch" || before === null)) return before;
-    const view = frame.type === "view" ? frame.view : patched(before?.view, frame.patch);
-    return { index: frame.index, view, isWhole: frame.type === "view", answers: before?.answers ?? null };
+    const answers = before?.answers ?? null;
+    if (frame.type === "view") return { index: frame.index, view: frame.view, isWhole: true, tag: frame.tag, answers };
+    if (frame.type !== "patch" || before === null) return before;
+    return { index: frame.index, view: patched(before.view, frame.patch), isWhole: false, answers };
   }
 
   /** An answer travels like a view: whole, or as a patch. */
@@ -63,8 +66,9 @@ export class FrameReader {
   #frameOf(bytes: Uint8Array): Frame {
     try {
       const frame = this.#decode(bytes) as Frame;
+      if (frame.type === "same") return { ...frame, type: "view", view: this.tagged?.get(frame.tag) };
       if (frame.type !== "delta") return frame;
-      return { type: "view", index: frame.index, view: this.#decode(this.baseline.restore(frame.delta)) };
+      return { ...frame, type: "view", view: this.#decode(this.baseline.restore(frame.delta)) };
     } catch (error) {
       throw new EncodingError(`the member has sent a broken frame: ${messageOf(error)}`);
     }

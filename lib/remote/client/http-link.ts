@@ -6,6 +6,7 @@ import { AccessError, EncodingError, TransportError } from "../../base/errors.js
 import type { CallSignal } from "../../base/ports.js";
 import { pause } from "../../base/waits.js";
 import { msgpackCodec } from "../../base/codec/index.js";
+import { isEqual } from "../../base/codec/patch.js";
 import {
   type Answer,
   type Call,
@@ -16,7 +17,7 @@ import {
   type Link,
   PROTOCOL,
 } from "../member/protocol.js";
-import { Batcher, type Send } from "./batcher.js";
+import { Batcher, READ_CLOCK, type Send } from "./batcher.js";
 import { frameSplitter } from "./frame-splitter.js";
 import { Hedger } from "./hedger.js";
 import { refusalOf, transportError } from "./http-errors.js";
@@ -33,6 +34,7 @@ import {
   ACTION_REQUESTS_WITH_FEW_CONNECTIONS,
   AWAITED_REST_MS,
   BALANCED_MEMBERS,
+  FIRST_QUERY_REQUESTS,
   PAGE_POLL_MS,
   REPEATS_GAP_MS,
   SLOWEST_UPLOAD_BYTES,
@@ -68,6 +70,7 @@ export class HttpLink implements Link {
   readonly #renewals = isPage() ? this.#locks : new Batcher(2, this.#sendBatch);
   /** Each action with a new token asks whose that is. */
   readonly #hellos = new Batcher(Infinity, this.#sendBatch);
+  readonly #reads = new Batcher(FIRST_QUERY_REQUESTS, (...batch) => this.#postReads(...batch), undefined, READ_CLOCK);
   readonly #query = queryBatcher(this.#sendBatch);
   readonly #hedger = new Hedger(clientClock);
   readonly #share: ConnectionShare;
@@ -122,6 +125,7 @@ export class HttpLink implements Link {
     const { type } = call;
     if (type === "stay" || (type === "claim" && call.token !== undefined)) return this.#renewals;
     if (type === "claim" || type === "release") return this.#locks;
+    if (type === "read") return this.#reads;
     return type === "hello" && call.needsLeader !== true ? this.#hellos : null;
   }
 
@@ -136,6 +140,18 @@ export class HttpLink implements Link {
 
   async #callAlone(call: Call, signal: CallSignal, onLife?: () => void, identity?: Identity): Promise<Answer> {
     return (await this.#post([call], signal, onLife, identity))[0] as Answer; // `answersIn` checks the number of answers
+  }
+
+  /** A member takes one read in a request. Equal ones share it, because they have all begun before it. */
+  #postReads(...[calls, ...request]: Parameters<Send>): Promise<Answer[]> {
+    const timeoutMs = Math.max(...calls.map((call) => call.timeoutMs));
+    const sent: { readonly call: Call; readonly answer: Promise<Answer> }[] = [];
+    const answerOf = (call: Call): Promise<Answer> => {
+      let equal = sent.find((each) => isEqual(each.call, call, 0));
+      if (equal === undefined) sent.push((equal = { call, answer: this.#callAlone(call, ...request) }));
+      return equal.answer;
+    };
+    return Promise.all(calls.map((call) => answerOf({ ...call, timeoutMs })));
   }
 
   /** The body is text, because every framework passes text on, while Fastify refuses bytes without a parser for them. */

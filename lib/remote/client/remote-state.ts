@@ -44,6 +44,10 @@ export class RemoteState {
   readonly views: Observable<unknown>;
   readonly #feed: Feed;
   readonly #answerReader = new FrameReader(() => false);
+  /** Reads that have shared a request also share the work on its answer. */
+  readonly #decoded = new WeakMap<Uint8Array, Received | null>();
+  /** False once tags alone have not sufficed, because that costs a second request. */
+  #triesTags = true;
   #loopEnded = new Subject<never>();
   /** That of the latest request before the latest refusal. */
   #refusedSerial = 0;
@@ -95,12 +99,14 @@ export class RemoteState {
   }
 
   async read(limits: CallLimits): Promise<unknown> {
-    // Even for the same user, a call's own token may have another grant. So its view never reaches the replica.
-    if (limits.hasToken) {
-      const { value } = await this.#persistently("read", {}, limits);
-      return this.#answerReader.valueAfter(undefined, value as Uint8Array); // only `known` can make it null
+    const { replica } = this;
+    if (limits.hasToken) return (await this.#fetch(limits, replica.tagRequest(false)))?.view;
+    let received: Received | null = null;
+    if (this.#triesTags && replica.isTagged) {
+      received = await this.#fetch(limits, replica.tagRequest(true));
+      this.#triesTags &&= received?.tag !== undefined;
     }
-    const received = await this.#fetch(limits, this.replica.request(true));
+    received ??= await this.#fetch(limits, replica.request(true));
     if (this.settings.hasState) {
       const deadline = Math.min(limits.deadline, this.settings.clock.now() + SWITCH_MS);
       await this.include(received?.index ?? 0, { ...limits, deadline });
@@ -183,9 +189,13 @@ export class RemoteState {
   /** Fetches the view once, and with it the answers of the followed queries. */
   async #fetch(limits: CallLimits, { body, reader, floor }: ViewRequest): Promise<Received | null> {
     const reply = await this.#persistently("read", body, limits);
-    const received = reply.value && this.replica.sharing(reader.after(null, reply.value));
+    if (reply.value === null) return null;
+    // Even for the same user, a call's own token may have another grant. So its view is never shown.
+    const isOwn = limits.hasToken !== true;
+    const received = this.#decoded.get(reply.value) ?? this.replica.sharing(reader.after(null, reply.value), isOwn);
+    this.#decoded.set(reply.value, received);
     // A late answer must not bring back what a refusal has removed.
-    if (received !== null && this.replica.isWanted && reply.serial > this.#refusedSerial) {
+    if (received !== null && isOwn && this.replica.isWanted && reply.serial > this.#refusedSerial) {
       this.#resume();
       this.replica.show(received, floor, reply);
     }

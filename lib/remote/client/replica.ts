@@ -8,7 +8,7 @@ import type { LogIndex } from "../../core/entry.js";
 import { type Calls, RENEWAL_MS } from "../member/protocol.js";
 import { FrameReader, type Received } from "./frames.js";
 import type { RemoteQueries } from "./remote-queries.js";
-import { MIN_BASELINE_BYTES } from "./tuning.js";
+import { MAX_TAGGED_VIEWS, MIN_BASELINE_BYTES } from "./tuning.js";
 
 /** A view, and the index of the last action in its state. */
 export interface Shown {
@@ -52,8 +52,10 @@ export class Replica {
   readonly #codec = viewCodec<unknown>();
   /** When the view was last requested whatever its index. */
   #wholeAt: number;
-  /** Saves a client that polls from encoding the same values every second. */
-  #cached: { readonly of: Shown; readonly baseline: Baseline } | null = null;
+  /** Saves a client that polls from encoding the same values every second. Equal requests can also be shared. */
+  #cached: { readonly of: readonly unknown[]; readonly baseline: Baseline } | null = null;
+  /** The latest whole views of any member and user, by their tags. It is replaced, because requests keep it. */
+  #tagged: ReadonlyMap<string, unknown> = new Map();
 
   constructor(
     readonly queries: RemoteQueries,
@@ -78,6 +80,11 @@ export class Replica {
     return this.includes(0) && !this.queries.hasUnanswered;
   }
 
+  /** True if all that is wanted is the view, and a member can confirm that by its tag. */
+  get isTagged(): boolean {
+    return this.queries.followed.size === 0 && [...this.#tagged.values()].includes(this.shown.value?.view);
+  }
+
   /** True if a view is shown, and includes the action at `index`. */
   includes(index: LogIndex): boolean {
     const { value } = this.shown;
@@ -85,15 +92,21 @@ export class Replica {
   }
 
   /** Asks for all that is wanted, and says which bytes of it are here already. */
-  request(hasView = this.settings.hasState): ViewRequest {
+  request(hasView = this.settings.hasState, baseline = this.#baseline()): ViewRequest {
     const { followed, list } = this.queries;
-    const baseline = this.#baseline();
+    const tags = [...this.#tagged.keys()];
     const has = baseline.signature.hashes.length > 0 && { has: baseline.signature };
     return {
-      body: hasView && followed.size === 0 && !has ? {} : { following: { ...list, hasView, ...has } },
-      reader: new FrameReader((id) => followed.all.some((query) => query.id === id), baseline),
+      body: hasView && followed.size === 0 && !has ? { tags } : { tags, following: { ...list, hasView, ...has } },
+      reader: new FrameReader((id) => followed.all.some((query) => query.id === id), baseline, this.#tagged),
       floor: this.shown.value?.index ?? 0,
     };
+  }
+
+  /** Asks for the view alone, and names only tags. Unlike a baseline, those cost no encoding. */
+  tagRequest(hasSimilar: boolean): ViewRequest {
+    const request = this.request(true, new Baseline([], 0));
+    return { ...request, body: { tags: [...this.#tagged.keys()], hasSimilar } };
   }
 
   /** Like `request`, but the member sends nothing if the state has not changed. */
@@ -107,11 +120,13 @@ export class Replica {
     return request;
   }
 
-  /** Reuses the unchanged parts of the shown view in a whole new one, so that a reconnection changes no reference. */
-  sharing(received: Received | null): Received | null {
+  /** Reuses the unchanged parts of the shown view in a whole new one, so that a reconnection changes no reference. Notes its tag. */
+  sharing(received: Received | null, isOwn = true): Received | null {
     if (received?.isWhole !== true) return received;
-    const old = this.shown.value?.view;
-    return { ...received, view: patched(old, patchBetween(old, received.view)), isWhole: false };
+    const old = isOwn ? this.shown.value?.view : undefined;
+    const view = patched(old, patchBetween(old, received.view));
+    if (received.tag) this.#tagged = new Map([...this.#tagged].slice(1 - MAX_TAGGED_VIEWS)).set(received.tag, view);
+    return { ...received, view, isWhole: false };
   }
 
   /**
@@ -172,11 +187,12 @@ export class Replica {
   #baseline(): Baseline {
     const shown = this.shown.value;
     if (shown === null) return new Baseline([], 0);
-    if (this.#cached?.of !== shown) {
-      const values = [shown.view, ...this.queries.followed.all.map(({ answer }) => answer)]
+    const of = [shown.view, ...this.queries.followed.all.map(({ answer }) => answer)];
+    if (this.#cached?.of.length !== of.length || this.#cached.of.some((value, at) => value !== of[at])) {
+      const values = of
         .map((value) => this.#codec.encode(value ?? null))
         .filter(({ length }) => length >= MIN_BASELINE_BYTES);
-      this.#cached = { of: shown, baseline: new Baseline(values, Math.floor(this.settings.random() * 2 ** 31)) };
+      this.#cached = { of, baseline: new Baseline(values, Math.floor(this.settings.random() * 2 ** 31)) };
     }
     return this.#cached.baseline;
   }

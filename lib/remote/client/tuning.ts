@@ -18,7 +18,7 @@ export const CREDENTIALS_MS = 2 * LOOKUP_MS;
 export const CLOSE_MS = 500;
 /** For a call that renews a stream, or changes its queries. */
 export const UPKEEP_MS = 2_000;
-/** The requests with queries of one user, of whom a member takes 32 by default. A page may have only six connections. */
+/** The requests with queries, and those with reads, of one user, of whom a member takes 32 by default. A page may have only six connections. */
 export const FIRST_QUERY_REQUESTS = 4;
 export const FURTHER_QUERY_REQUESTS = 24;
 export const FURTHER_QUERY_REQUESTS_IN_PAGE = 6;
@@ -69,6 +69,7 @@ export const LATE_MS = 250;
 export const SWITCH_MS = 2_000;
 /** A smaller value is simply downloaded again. */
 export const MIN_BASELINE_BYTES = 512;
+export const MAX_TAGGED_VIEWS = 4;
 
 // Presence
 

@@ -11,7 +11,7 @@ import type { Call, Caller, Following } from "./protocol.js";
 /** Checks what a client has sent. Nothing behind this function checks it again. */
 export function isCall(value: unknown): value is Call {
   const call = fieldsOf(value);
-  const { session, secret, sequence, key, lock, waitMs, limitMs, leftMs } = call;
+  const { session, secret, sequence, key, lock, waitMs, limitMs, leftMs, following, tags = [] } = call;
   if (!isCount(call["timeoutMs"]) || call["timeoutMs"] === 0) return false;
   switch (call["type"] as Call["type"]) {
     case "hello":
@@ -47,7 +47,9 @@ export function isCall(value: unknown): value is Call {
         (lock === undefined || isLockProof(lock))
       );
     case "read":
-      return isOptionalCount(call["known"]) && (call["following"] === undefined || isFollowing(call["following"]));
+      return (
+        isOptionalCount(call["known"]) && Array.isArray(tags) && (following === undefined || isFollowing(following))
+      );
     case "query":
       return (
         isOptionalCount(call["minIndex"]) &&

@@ -110,6 +110,16 @@ export function isOnlyView(following: Following | undefined): boolean {
   return following === undefined || (following.hasView && following.queries.length === 0);
 }
 
+interface ReadRequest {
+  /** The answer is null if the state has this index. With `isPoll`, that state may lag as a stream's does. */
+  readonly known?: LogIndex;
+  readonly isPoll?: boolean;
+  readonly following?: Following;
+  /** Those of the views that the client has. With `hasSimilar`, the answer is null in place of another large view. */
+  readonly tags?: readonly string[];
+  readonly hasSimilar?: boolean;
+}
+
 interface OfStream {
   /**
    * From the `Greeting`, because a member may still have a stream that its client has left. Until the greeting has
@@ -137,8 +147,8 @@ export interface Calls {
   /** Renews the wills of a session. */
   stay: [OfSession, WillStanding];
   close: [OfSession, null];
-  /** The answer is the first frame of a stream; null if the client has that of the index `known` already. */
-  read: [{ readonly known?: LogIndex; readonly isPoll?: boolean; readonly following?: Following }, Uint8Array | null];
+  /** The answer is the first frame of a stream, or null. */
+  read: [ReadRequest, Uint8Array | null];
   /** The answer is an encoded `view` frame. In a batch, it is null if the client must send the query again. */
   query: [QueryRequest, Uint8Array];
   /** Replaces the queries of the caller's stream. The answer is false if this member has no such stream. */
@@ -168,10 +178,12 @@ export interface Greeting {
 /** `index` is that of the last action in the state. A `patch` applies to the view after the stream's previous frame. */
 export type Frame =
   | Greeting
-  | { readonly type: "view"; readonly index: LogIndex; readonly view: unknown }
+  /** A `tag` names one frozen object of one handler. `same` stands for the view with a tag that the request has named. */
+  | { readonly type: "view"; readonly index: LogIndex; readonly tag?: string | undefined; readonly view: unknown }
+  | { readonly type: "same"; readonly index: LogIndex; readonly tag: string }
   | { readonly type: "patch"; readonly index: LogIndex; readonly patch: Patch }
   /** Stands for a `view` frame. It gives the encoded view, from what the request has named in `has`. */
-  | { readonly type: "delta"; readonly index: LogIndex; readonly delta: Delta }
+  | { readonly type: "delta"; readonly index: LogIndex; readonly tag?: string; readonly delta: Delta }
   /** The view and each answer are an encoded `view`, `delta` or `patch` frame. What has not changed is left out. */
   | {
       readonly type: "answers";

@@ -57,13 +57,17 @@ export class SentState {
    * Returns the frame that brings the client up to date. It is empty if only the index is new.
    * @throws what `Views.update` throws for the view, or an error that passes.
    */
-  update(): { readonly index: LogIndex; readonly frame: Uint8Array; readonly isEmpty: boolean } {
+  update(tags?: readonly string[]): {
+    readonly index: LogIndex;
+    readonly frame: Uint8Array;
+    readonly isEmpty: boolean;
+  } {
     const { views } = this.parts;
     const { has } = this;
     this.has = undefined;
     const shorten = (frame: Uint8Array): Uint8Array => (has === undefined ? frame : views.shorten(frame, has));
     const isFirst = this.index === null;
-    const view = this.hasView ? views.update(viewOf(this.rights), this.view) : null;
+    const view = this.hasView ? views.update(viewOf(this.rights), this.view, undefined, tags) : null;
     const index = (this.index = views.currentIndex);
     if (view !== null) this.keep(view);
     if (view !== null && this.answers === null) return { index, frame: shorten(view.frame), isEmpty: view.isEmpty };

@@ -2,6 +2,7 @@ import { CommandTooLargeError, EncodingError } from "../../base/errors.js";
 import { deltaOf, type Signature } from "../../base/codec/delta.js";
 import { encodeCommand, viewCodec } from "../../base/codec/index.js";
 import type { LogIndex } from "../../core/entry.js";
+import { newSecret, secureRandom } from "../../store/coordination/clock-and-random.js";
 import type { ReadSet } from "../../store/queries/table-versions.js";
 import { synchronous } from "../../store/reducer/checked-state.js";
 import type { Served } from "../../store/store.js";
@@ -32,6 +33,8 @@ interface Computed {
 const NOTHING: SentView = { value: Symbol("no view yet"), maxBytes: 0 };
 /** The frames that are kept for other clients have about this many times `maxViewBytes`. */
 const KEPT_VIEWS = 4;
+/** A shorter frame gains nothing from a delta. Every `same` frame is shorter. */
+const SHORT_BYTES = 128;
 
 /** A view or an answer has more than `maxViewBytes`. */
 export class TooLargeError extends EncodingError {}
@@ -45,6 +48,10 @@ export class Views {
   /** By the new value, then by the previous one. */
   private updates = new Map<unknown, Map<unknown, Update>>();
   private keptBytes = 0;
+  /** By each frozen view that has been encoded whole, and by its frames. */
+  private readonly labels = new WeakMap<object, { readonly tag: string; readonly maxBytes: number }>();
+  private readonly tagPrefix = newSecret(secureRandom).slice(0, 20);
+  private tagCount = 0;
 
   constructor(
     private readonly served: Pick<Served<unknown, unknown>, "shown" | "isMutable" | "tableVersions">,
@@ -53,12 +60,13 @@ export class Views {
 
   /**
    * @param key is the same for views that return the same. That of a followed query is a string.
+   * @param tags those of the views that the client has. Such a view is not encoded again.
    * @throws {EncodingError} if the view is too large or not plain data. Also throws the exception of `view`.
    */
-  update(view: View, previous: SentView = NOTHING, key: View | string = view): Update {
+  update(view: View, previous: SentView = NOTHING, key: View | string = view, tags?: readonly string[]): Update {
     this.forgetIfDue();
     const computed = this.values.get(key) ?? this.track(view, key);
-    const update = this.updateTo(computed.value, previous);
+    const update = this.sameAs(computed.value, tags) ?? this.updateTo(computed.value, previous);
     this.values.set(key, computed); // only now, because `keptBytes` has no value that was too large
     return update;
   }
@@ -85,10 +93,13 @@ export class Views {
 
   /** Leaves out of a `view` frame of the current index what the client has already. */
   shorten(frame: Uint8Array, has: Signature): Uint8Array {
+    if (frame.length < SHORT_BYTES) return frame;
     const { index } = this;
+    const tag = this.labels.get(frame)?.tag;
+    const head = tag === undefined ? { index } : { index, tag };
     // The view is the frame's last field, and null takes one byte. This saves encoding the view a second time.
-    const headBytes = this.encodeFrame({ type: "view", index, view: null }).length - 1;
-    const shortened = this.encodeFrame({ type: "delta", index, delta: deltaOf(frame.subarray(headBytes), has) });
+    const headBytes = this.encodeFrame({ type: "view", ...head, view: null }).length - 1;
+    const shortened = this.encodeFrame({ type: "delta", ...head, delta: deltaOf(frame.subarray(headBytes), has) });
     return shortened.length < frame.length ? shortened : frame;
   }
 
@@ -114,6 +125,12 @@ export class Views {
     return { value: result, readSet };
   }
 
+  private sameAs(value: unknown, tags: readonly string[] = []): Update | null {
+    const { tag, maxBytes = 0 } = this.labels.get(value as object) ?? {};
+    if (tag === undefined || !tags.includes(tag)) return null;
+    return { value, frame: this.encodeFrame({ type: "same", index: this.index, tag }), maxBytes, isEmpty: false };
+  }
+
   private updateTo(value: unknown, previous: SentView): Update {
     const known = this.updates.get(value)?.get(previous.value);
     if (known !== undefined) return known;
@@ -132,7 +149,10 @@ export class Views {
   private encodeUpdate(value: unknown, previous: SentView): Update {
     const { index } = this;
     if (previous === NOTHING) {
-      const frame = this.encode({ type: "view", index, view: value } satisfies Frame);
+      const isFrozen = typeof value === "object" && value !== null && Object.isFrozen(value);
+      const tag = this.labels.get(value as object)?.tag ?? `${this.tagPrefix}${(this.tagCount += 1)}`;
+      const frame = this.encode({ type: "view", index, ...(isFrozen && { tag }), view: value } satisfies Frame);
+      if (isFrozen) for (const key of [value, frame]) this.labels.set(key, { tag, maxBytes: frame.length });
       return { value, frame, maxBytes: frame.length, isEmpty: false };
     }
     const patch = memberPatchBetween(previous.value, value, this.known);

@@ -112,7 +112,7 @@ test("behind one address, the attempt after a member's failure uses a new connec
   const note = (socket: Socket): unknown => early.add(socket);
   server.on("connection", note);
   const store = await served.connect(url, { state: false });
-  await Promise.all([store.read(), store.read(), store.read()]); // leaves several idle connections
+  await Promise.all([store.read(), ...Object.values(TOKENS).map((token) => store.read({ token } as never))]); // leaves several idle connections
   server.off("connection", note);
   failing.close();
 
