@@ -94,6 +94,7 @@ export class HttpLink implements Link {
       defer(() => answerTo(HELLO, this, this.#latest)),
     );
     this.mayStream = this.#share.mayStream;
+    this.#reads.maxCalls = Infinity; // equal reads travel as one call
   }
 
   call(call: Call, signal: CallSignal, onLife?: () => void, identity?: Identity): Promise<Answer> {

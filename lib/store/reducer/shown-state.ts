@@ -86,8 +86,8 @@ export class ShownState<S> {
   }
 }
 
-/** `up` gets a fifteenth of the thread. The credit spares a cheap one any rest. A longer rest would be due to a paused process. */
-const REST = { factor: 15, creditMs: 300, maxMs: 60_000 };
+/** `up` gets a twelfth of the thread. The credit spares a cheap one any rest. A longer rest would be due to a paused process. */
+const REST = { factor: 12, creditMs: 300, maxMs: 60_000 };
 
 /** While a migration is pending, each state that is looked at costs an `up`. So watchers skip states after a slow one. */
 export function pacedState<S>(current: BehaviorSubject<Shown<S>>, clock: Clock, ended: Observable<never>) {
