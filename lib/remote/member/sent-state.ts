@@ -5,7 +5,7 @@ import type { LogIndex } from "../../core/entry.js";
 import { Answers, type AnswersParts } from "./answers.js";
 import { type Following, type Frame, isOnlyView, type QueryList } from "./protocol.js";
 import { requireSight, type Rights, viewOf } from "./rights.js";
-import type { SentView } from "./views.js";
+import type { SentView, Update } from "./views.js";
 
 /** What one client has been sent: its view and its answers, all of one index. */
 export class SentState {
@@ -57,11 +57,7 @@ export class SentState {
    * Returns the frame that brings the client up to date. It is empty if only the index is new.
    * @throws what `Views.update` throws for the view, or an error that passes.
    */
-  update(tags?: readonly string[]): {
-    readonly index: LogIndex;
-    readonly frame: Uint8Array;
-    readonly isEmpty: boolean;
-  } {
+  update(tags?: readonly string[]): Pick<Update, "frame" | "isEmpty"> & { readonly index: LogIndex } {
     const { views } = this.parts;
     const { has } = this;
     this.has = undefined;

@@ -19,7 +19,7 @@ afterEach(async () => {
 async function open(ids = ["a"]) {
   const cluster = await openTestStores({
     ids,
-    initial: { ann: rowsOf("ann"), bob: rowsOf("bob") } as State,
+    initial: { ann: rowsOf("ann"), bob: rowsOf("bob") },
     reducer: (state: State, [owner, text]: Action): State => ({ ...state, [owner]: [...(state[owner] ?? []), text] }),
     queries: { owners: ({ state }: { state: State }) => Object.keys(state) },
   });
