@@ -72,7 +72,10 @@ describe("while a migration with a slow `up` is pending", () => {
       const rollout = await halfway();
       const { cluster, up, write } = rollout;
       const seen = [];
-      for (const watch of watchers) seen.push(recorded<unknown>(await watch(rollout)).notes);
+      for (const watch of watchers) {
+        seen.push(recorded<unknown>(await watch(rollout)).notes);
+        await cluster.settle(330); // polls at the same moment would share an `up` anyway
+      }
       await cluster.settle(1_000);
       const [startedAt, runsBefore] = [cluster.clock.now(), up.mock.calls.length];
       await write(200, 50);
