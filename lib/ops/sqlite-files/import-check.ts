@@ -1,7 +1,7 @@
 /** Checks a database that has grown up outside a cluster. */
 import { findDamage } from "../../sqlite/file/damage.js";
 import { codeOf, type Database, type Driver, reasonOf } from "../../sqlite/base/driver.js";
-import { WriteGuard } from "../../sqlite/statements/write-guard.js";
+import { rowidCheckOf } from "../../sqlite/statements/write-guard.js";
 import { problemIn } from "../../sqlite/migrations/checks/leftovers.js";
 import { OwnTables, RESERVED_NAMES } from "../../sqlite/file/own-tables.js";
 import { definitionsOf, functionsWithoutNow, refusedTimeIn } from "../../sqlite/text/schema.js";
@@ -80,7 +80,7 @@ function unusableTableIn(db: Database): string | null {
 
 function largestRowidIn(db: Database): string | null {
   try {
-    new WriteGuard(db).rowidCheckOf()();
+    rowidCheckOf(db)();
     return null;
   } catch (error) {
     if (error instanceof RangeError) return error.message;

@@ -205,7 +205,8 @@ export class OwnTables {
 
   /** What a migration must leave as it is. */
   get definitions(): string {
-    const rows = this.sql<{ tbl_name: string }>`SELECT tbl_name, sql FROM sqlite_schema ORDER BY name`;
+    const rows = this.sql<{ tbl_name: string }>`
+      SELECT tbl_name, sql FROM sqlite_schema WHERE tbl_name LIKE 'raft%' ORDER BY name`;
     const names = this.logsEffects ? reservedTablesOf(this.db) : OWN_TABLES;
     return JSON.stringify(rows.filter((row) => names.includes(row.tbl_name.toLowerCase())));
   }
@@ -249,6 +250,6 @@ export class OwnTables {
   }
 
   has(table: string): boolean {
-    return this.sql`SELECT 1 FROM sqlite_schema WHERE name = ${table} COLLATE NOCASE`.length > 0;
+    return this.sql`SELECT 1 FROM sqlite_schema WHERE name = ${table} COLLATE NOCASE LIMIT 1`.length > 0;
   }
 }

@@ -3,14 +3,11 @@
  * entries share theirs. So the trial looks for violations itself, and the other members only repeat the switches.
  */
 import { codeOf, type Database, reasonOf } from "../base/driver.js";
+import { FOREIGN_KEYS } from "../text/schema.js";
 import type { Recording } from "./recording.js";
 import type { StatementRunner } from "./runner.js";
 
 const FOREIGN_KEY_FAILED = "SQLITE_CONSTRAINT_FOREIGNKEY";
-
-const REFERENCES = `
-  SELECT name AS child, keys."table" AS parent FROM sqlite_schema, pragma_foreign_key_list(name) AS keys
-  WHERE type = 'table'`;
 
 /** Belongs to one run of a batch in a trial. */
 export class Deferral {
@@ -54,7 +51,7 @@ export function isOfForeignKey(error: unknown): boolean {
 
 function requireParents(db: Database, written: ReadonlySet<string>): void {
   const suspects = db
-    .prepare<[], { child: string; parent: string }>(REFERENCES)
+    .prepare<[], { child: string; parent: string }>(FOREIGN_KEYS)
     .all()
     .filter(({ child, parent }) => written.has(child.toUpperCase()) || written.has(parent.toUpperCase()));
   const check = db

@@ -36,20 +36,12 @@ const P2_IS_REGISTER = 0x10;
 
 const ON_TABLES: ReadonlySet<string> = new Set(["OpenRead", "ReopenIdx", "OpenWrite", "Clear", "VOpen", "VUpdate"]);
 
-/** Knows one schema on one connection. */
+/** Knows one schema on one connection. It reads the schema late, because the next migration may come first. */
 export class Explainer {
-  /** By the root page of the table, and of each of its indexes. */
-  private readonly byPage: ReadonlyMap<number, Table>;
-  private readonly reserved: readonly string[];
+  private pages: ReadonlyMap<number, Table> | undefined;
+  private reserved: readonly string[] | undefined;
 
-  constructor(private readonly db: Database) {
-    const query = `
-      SELECT rootpage AS page, list.name, list.type, NOT wr AS hasRowids
-      FROM sqlite_schema JOIN pragma_table_list AS list ON list.name = tbl_name AND schema = 'main' WHERE rootpage > 0`;
-    const rows = db.prepare<[], Table & { page: number }>(query).all();
-    this.reserved = reservedTablesOf(db);
-    this.byPage = new Map(rows.map((row) => [row.page, row]));
-  }
+  constructor(private readonly db: Database) {}
 
   /** May name a table several times. */
   get tables(): Table[] {
@@ -58,7 +50,7 @@ export class Explainer {
 
   /** True for the tables of rxraft, and for those in which a virtual table keeps its rows. */
   isInternal({ name, type }: Table): boolean {
-    return this.reserved.includes(name) || type === "shadow";
+    return (this.reserved ??= reservedTablesOf(this.db)).includes(name) || type === "shadow";
   }
 
   useOf(text: string, values: readonly unknown[] = []): TableUse {
@@ -84,6 +76,16 @@ export class Explainer {
   /** Finds the table of this name also behind a view, a trigger or single quotes. */
   readsVirtual({ virtual }: TableUse, name: string): boolean {
     return virtual.length > 0 && this.useOf(`SELECT 1 FROM ${name}`).virtual.some((each) => virtual.includes(each));
+  }
+
+  /** By the root page of the table, and of each of its indexes. */
+  private get byPage(): ReadonlyMap<number, Table> {
+    if (this.pages !== undefined) return this.pages;
+    const query = `
+      SELECT rootpage AS page, list.name, list.type, NOT wr AS hasRowids
+      FROM sqlite_schema JOIN pragma_table_list AS list ON list.name = tbl_name AND schema = 'main' WHERE rootpage > 0`;
+    const rows = this.db.prepare<[], Table & { page: number }>(query).all();
+    return (this.pages = new Map(rows.map((row) => [row.page, row])));
   }
 
   /** Keeps only the steps on tables, and each once, because the program of a long statement has millions of steps. */

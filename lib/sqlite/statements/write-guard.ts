@@ -1,11 +1,11 @@
 /** Keeps statements out of the log that would write other rows on other members. Only trials ask. */
-import type { Statement } from "better-sqlite3";
 import type { Database } from "../base/driver.js";
 import { inexactCallIn, unquoted } from "../text/schema.js";
 import { quoted, wordsOf } from "../text/syntax.js";
-import { Explainer, type Table, type TableUse } from "./explain.js";
+import { Explainer, type TableUse } from "./explain.js";
 
 const LARGEST_ROWID = "9223372036854775807";
+const WITH_ROWIDS = `SELECT name FROM pragma_table_list WHERE schema = 'main' AND type IN ('table', 'shadow') AND NOT wr`;
 
 /** The virtual tables that describe the file or the connection, rather than the schema or what a migration has set. */
 const ABOUT_FILE = /^(DBSTAT$|PRAGMA_(?!TABLE_|INDEX_|FOREIGN_KEY|USER_VERSION|APPLICATION_ID))/;
@@ -36,26 +36,14 @@ export class WriteGuard {
       );
     // A virtual table keeps its rows in shadow tables, which the program doesn't name.
     const shadows = use.writesVirtual ? explainer.tables.filter(({ type }) => type === "shadow") : [];
-    return this.rowidCheckOf(addsNoRowids(text, use) ? [] : [...use.written, ...shadows]);
+    const names = [...use.written, ...shadows].flatMap(({ name, hasRowids }) => (hasRowids === 1 ? [name] : []));
+    return rowidCheckOf(this.db, addsNoRowids(text, use) ? [] : [...new Set(names)]);
   }
 
   /** `ANALYZE` and the like read every table, and change none. */
   admitInMigration(text: string): void {
     const [first = ""] = wordsOf(text);
     if (["INSERT", "REPLACE", "UPDATE", "DELETE", "WITH", "CREATE"].includes(first)) this.admit(text, [], true);
-  }
-
-  /** After the largest rowid, SQLite chooses random ones. */
-  rowidCheckOf(tables: readonly Table[] = this.explainer.tables): () => void {
-    const names = new Set(tables.flatMap(({ name, hasRowids }) => (hasRowids === 1 ? [name] : [])));
-    const lookUp = (name: string): Statement =>
-      this.db.prepare(`SELECT 1 FROM ${quoted(name)} WHERE _rowid_ = ${LARGEST_ROWID}`);
-    const lookUps = [...names].map((name) => [name, lookUp(name)] as const);
-    return () => {
-      for (const [name, statement] of lookUps)
-        if (statement.get() !== undefined)
-          throw new RangeError(`the id ${LARGEST_ROWID} in ${name} leaves no id for later rows; use a smaller one`);
-    };
   }
 
   private localVirtualIn(text: string, use: TableUse, maySeeSchema: boolean): string | undefined {
@@ -68,6 +56,19 @@ export class WriteGuard {
     const modules = this.db.prepare<[], string>("SELECT upper(name) FROM pragma_module_list").pluck().all();
     return modules.filter((name) => ABOUT_FILE.test(name) && this.explainer.readsVirtual(use, name));
   }
+}
+
+/** After the largest rowid, SQLite chooses random ones. */
+export function rowidCheckOf(db: Database, tables = db.prepare<[], string>(WITH_ROWIDS).pluck().all()): () => void {
+  if (tables.length === 0) return () => undefined;
+  const lookUp = (table: string): string => `SELECT 1 FROM ${quoted(table)} WHERE _rowid_ = ${LARGEST_ROWID}`;
+  const cases = tables.map((table, at) => `WHEN EXISTS (${lookUp(table)}) THEN ${at}`);
+  const firstFull = db.prepare<[], number | null>(`SELECT CASE ${cases.join(" ")} END`).pluck();
+  return () => {
+    const table = tables[firstFull.get() ?? -1];
+    if (table !== undefined)
+      throw new RangeError(`the id ${LARGEST_ROWID} in ${table} leaves no id for later rows; use a smaller one`);
+  };
 }
 
 function addsNoRowids(text: string, { mayAssignRowid, runsTriggers, writesVirtual }: TableUse): boolean {

@@ -11,6 +11,13 @@ const BEFORE_OPERAND =
 const CLAUSE = /^(WITH|FROM|INDEX|SELECT|SET|GROUP|ORDER|LIMIT|RETURNING)$/;
 /** A clause, and the word in it that comes before a table, as in `CREATE INDEX i ON log (at)`. */
 const BEFORE_TABLE = /^(WITH ,|FROM ,|INDEX ON)$/;
+/** A quote or a comment may come before the parenthesis. */
+const MAY_CALL_DATE_FUNCTION = new RegExp(`(${DATE_FUNCTIONS.join("|")})["'\`\\]]?\\s*[-/(]`, "i");
+
+/** Selects each foreign key. The pragma compiles a statement for each table, so it is asked only of likely ones. */
+export const FOREIGN_KEYS = `
+  SELECT name AS child, keys."table" AS parent FROM sqlite_schema, pragma_foreign_key_list(name) AS keys
+  WHERE type = 'table' AND sql LIKE '%REFERENCES%'`;
 
 export interface Definition {
   readonly type: "table" | "index" | "view" | "trigger";
@@ -19,9 +26,10 @@ export interface Definition {
   readonly sql: string;
 }
 
-export function definitionsOf(db: Database): Definition[] {
-  const query = `SELECT type, name, tbl_name AS "table", sql FROM sqlite_schema WHERE sql IS NOT NULL`;
-  return db.prepare<[], Definition>(query).all();
+/** @param pattern for `LIKE`. */
+export function definitionsOf(db: Database, pattern = "%"): Definition[] {
+  const query = `SELECT type, name, tbl_name AS "table", sql FROM sqlite_schema WHERE sql LIKE ?`;
+  return db.prepare<[string], Definition>(query).all(pattern);
 }
 
 /**
@@ -30,6 +38,9 @@ export function definitionsOf(db: Database): Definition[] {
  * @param format that of the entry. An older one also takes the name of a table for a keyword or a function.
  */
 export function storedDateFunctions(statement: string, format = 0): string[] {
+  // Each migration asks this of every definition, and few need the tokenizer.
+  const text = statement.toUpperCase();
+  if (!MAY_CALL_DATE_FUNCTION.test(text) || !/\b(AS|CHECK|INDEX)\b/iu.test(text)) return [];
   const words = [...wordsOf(statement)];
   const [, kind] = /^(?:CREATE|ALTER) (?:UNIQUE )?(INDEX|TABLE)\b/.exec(words.slice(0, 3).join(" ")) ?? [];
   if (kind === undefined) return [];

@@ -1,6 +1,6 @@
 /** What a migration must not leave behind. */
 import { codeOf, type Database } from "../../base/driver.js";
-import { type Definition, definitionsOf, unquoted } from "../../text/schema.js";
+import { type Definition, definitionsOf, FOREIGN_KEYS, unquoted } from "../../text/schema.js";
 import { hasDeferredKey, statementsOf, wordsOf } from "../../text/syntax.js";
 
 /** A migration of a database whose foreign keys were all intact. */
@@ -26,7 +26,7 @@ export function problemIn(db: Database, change?: Change): string | null {
       return `it leaves a row of ${orphan.table} whose row in ${orphan.parent} is missing; foreign keys are off during a migration, so nothing cascades`;
   }
   // Members cut their batches differently, so a check at the commit would see different states.
-  const deferring = definitionsOf(db).find(({ type, sql }) => type === "table" && hasDeferredKey(sql));
+  const deferring = definitionsOf(db, "%DEFERRABLE%").find(({ type, sql }) => type === "table" && hasDeferredKey(sql));
   if (deferring === undefined) return null;
   return `${deferring.name} has a DEFERRABLE foreign key, but transactions share a commit; do without it`;
 }
@@ -36,9 +36,7 @@ function mayHaveBrokenKeys(db: Database, change: Change): boolean {
   const touched = namesTouchedBy(change);
   // The tokenizer splits a name at a doubled quote.
   const isTouched = (name: string): boolean => touched.has(name.toUpperCase()) || /["'`]/.test(name);
-  const keys = db.prepare<[], { child: string; parent: string }>(
-    `SELECT name AS child, keys."table" AS parent FROM sqlite_schema, pragma_foreign_key_list(name) AS keys WHERE type = 'table'`,
-  );
+  const keys = db.prepare<[], { child: string; parent: string }>(FOREIGN_KEYS);
   const suspects = keys.all().flatMap(({ child, parent }) => (isTouched(child) || isTouched(parent) ? [child] : []));
   try {
     const check = db.prepare("SELECT 1 FROM pragma_foreign_key_check(?)");

@@ -6,6 +6,7 @@ import {
   adviceOn,
   type Definition,
   definitionsOf,
+  FOREIGN_KEYS,
   functionsWithoutNow,
   refusedTimeIn,
   refusedTimesIn,
@@ -35,8 +36,11 @@ const VERBS = ["INSERT", "UPDATE", "DELETE"] as const;
 type Verb = (typeof VERBS)[number];
 
 /** @param names in small letters. Compiling a write is slow, so it is done only for definitions that contain one of them. */
-export function schemaFaultsIn(db: Database, names: readonly string[]): SchemaFault[] {
-  const definitions = definitionsOf(db);
+export function schemaFaultsIn(
+  db: Database,
+  names: readonly string[],
+  definitions: readonly Definition[] = definitionsOf(db),
+): SchemaFault[] {
   const suspects = definitions.filter(({ sql }) => names.some((name) => sql.toLowerCase().includes(name)));
   return [
     ...refusedTimes(definitions),
@@ -139,9 +143,7 @@ function writeOf(db: Database, verb: Verb, table: string): string {
 
 /** Foreign keys are off during a migration, so no compiled write would show this. */
 function missingParents(db: Database): SchemaFault[] {
-  const query = `
-    SELECT name AS child, keys."table" AS parent FROM sqlite_schema, pragma_foreign_key_list(name) AS keys
-    WHERE type = 'table' AND lower(parent) NOT IN (SELECT lower(name) FROM sqlite_schema WHERE type = 'table')`;
+  const query = `${FOREIGN_KEYS} AND lower(parent) NOT IN (SELECT lower(name) FROM sqlite_schema WHERE type = 'table')`;
   const keys = db.prepare<[], { child: string; parent: string }>(query).all();
   return keys.map(({ child, parent }) => ({
     key: `parent ${child.toLowerCase()}`,

@@ -1,6 +1,6 @@
 /** Finds the tables that work before a migration, and reject writes after it. Only trials ask. */
 import { codeOf } from "../../base/driver.js";
-import { definitionsOf } from "../../text/schema.js";
+import type { Definition } from "../../text/schema.js";
 import type { TriedMigration } from "../../entries/effects.js";
 import { failureOf } from "../../statements/recording.js";
 import { type SchemaFault, schemaFaultsIn } from "./schema-faults.js";
@@ -18,14 +18,14 @@ export class StoppedWrites {
     private readonly runner: StatementRunner,
     private readonly entry: TriedMigration,
     private readonly migrations: readonly string[],
+    definitions: readonly Definition[],
   ) {
-    const definitions = definitionsOf(runner.db);
     const text = entry.text.toLowerCase();
     this.affected = definitions
       .filter(({ type, name }) => type === "view" || text.includes(name.toLowerCase()))
       .map(({ table }) => table.toLowerCase());
     this.oldNames = new Set(definitions.map(({ name }) => name.toLowerCase()));
-    this.oldFaults = new Set(schemaFaultsIn(runner.db, this.affected).map(({ key }) => key));
+    this.oldFaults = new Set(schemaFaultsIn(runner.db, this.affected, definitions).map(({ key }) => key));
   }
 
   /**

@@ -23,7 +23,7 @@ import { problemIn } from "../../migrations/checks/leftovers.js";
 import type { SqlBatch } from "../../base/plain-sql.js";
 import type { AnyTransactions, TransactionContext } from "../../base/program.js";
 import { pastingIn } from "../../text/pasting.js";
-import { definitionsOf, inexactCallIn } from "../../text/schema.js";
+import { type Definition, definitionsOf, inexactCallIn } from "../../text/schema.js";
 import { type ApplyContext, repeatWrites } from "../../applying/apply.js";
 import { deferForeignKeys, Deferral, isOfForeignKey } from "../../statements/deferred-foreign-keys.js";
 import { type Circumstances, type Effect, TIMER_WRITES, type TriedMigration } from "../../entries/effects.js";
@@ -37,7 +37,7 @@ import { mayDefer, runStatements } from "./sql-batch.js";
 import { StoppedWrites } from "../../migrations/checks/stopped-writes.js";
 import { DATABASE_TIMER_BYTES, type StoredTimer } from "../../timers/timer-index.js";
 import { actionOf, timerIn, timerNamesIn, valuesOf } from "../../timers/timer-rows.js";
-import { WriteGuard } from "../../statements/write-guard.js";
+import { rowidCheckOf, WriteGuard } from "../../statements/write-guard.js";
 
 /** These errors say nothing about the call, so another member may succeed. */
 const OF_THIS_MEMBER = /^SQLITE_(IOERR|CORRUPT(?!_VTAB)|NOTADB|NOMEM|CANTOPEN|READONLY|BUSY|PROTOCOL|PERM)/;
@@ -185,9 +185,10 @@ export class Trial {
     return runner.migrating(() => {
       try {
         transaction.beginTrial();
-        const stopped = new StoppedWrites(runner, entry, this.place.program.migrations);
+        const before = definitionsOf(runner.db);
+        const stopped = new StoppedWrites(runner, entry, this.place.program.migrations, before);
         const losses = new RebuildLosses(runner.db, text, this.place.program.migrations.slice(this.schema + 1));
-        this.runMigration(entry);
+        this.runMigration(entry, before);
         this.admission.admit();
         const timers = this.timerEdits();
         const mistakes = [pastingIn(text), inexactCallIn(text)].filter((message) => message !== null);
@@ -357,10 +358,10 @@ export class Trial {
     return this.appliedTimers.get(name);
   }
 
-  private runMigration(entry: TriedMigration): void {
+  private runMigration(entry: TriedMigration, before: readonly Definition[]): void {
     const { runner, tables } = this.place;
     const { db } = runner;
-    const [before, ownDefinitions] = [definitionsOf(db), tables.definitions];
+    const ownDefinitions = tables.definitions;
     try {
       runner.runScript(entry.text, entry, (statement) => {
         if (/\b(raft|dbstat)/i.test(statement)) new WriteGuard(db).admitInMigration(statement);
@@ -371,7 +372,7 @@ export class Trial {
       throw pasting === null ? cause : new Error(`${reasonOf(cause)}; ${pasting}`, { cause });
     }
     if (tables.definitions !== ownDefinitions) throw new Error("it changes a table of rxraft");
-    new WriteGuard(db).rowidCheckOf()();
+    rowidCheckOf(db)();
     const problem = problemIn(db, { text: entry.text, before });
     if (problem !== null) throw new Error(problem);
   }
