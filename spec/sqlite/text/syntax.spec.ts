@@ -45,3 +45,13 @@ describe("a logged statement keeps its outcome", () => {
     expect(storedDateFunctions(`CREATE TABLE "x""as" (a DEFAULT (date('now')))`, 0)).toEqual(["date"]);
   });
 });
+
+it.each([
+  "CREATE INDEX i ON t (date(at))",
+  "create index i on t (DaTe\t\n(at))",
+  `CREATE TABLE t (at CHECK ("date"(at) > 0))`,
+  "CREATE TABLE t (at, day AS ([date] /* of the event */ (at)))",
+  "ALTER TABLE t ADD day AS (`date` -- of the event\n(at))",
+])("finds the date function that is stored in %j", (statement) => {
+  expect(storedDateFunctions(statement)).toEqual(["date"]);
+});

@@ -36,11 +36,7 @@ const VERBS = ["INSERT", "UPDATE", "DELETE"] as const;
 type Verb = (typeof VERBS)[number];
 
 /** @param names in small letters. Compiling a write is slow, so it is done only for definitions that contain one of them. */
-export function schemaFaultsIn(
-  db: Database,
-  names: readonly string[],
-  definitions: readonly Definition[] = definitionsOf(db),
-): SchemaFault[] {
+export function schemaFaultsIn(db: Database, names: readonly string[], definitions = definitionsOf(db)): SchemaFault[] {
   const suspects = definitions.filter(({ sql }) => names.some((name) => sql.toLowerCase().includes(name)));
   return [
     ...refusedTimes(definitions),

@@ -18,7 +18,7 @@ export class StoppedWrites {
     private readonly runner: StatementRunner,
     private readonly entry: TriedMigration,
     private readonly migrations: readonly string[],
-    definitions: readonly Definition[],
+    definitions: Definition[],
   ) {
     const text = entry.text.toLowerCase();
     this.affected = definitions
