@@ -1,11 +1,10 @@
-import { totalmem } from "node:os";
 import type { Subscription } from "rxjs";
 import type { NodeInternals } from "../../events/internals.js";
 import { NEAR_LIMIT } from "../../events/problems/application-rules.js";
 import { HttpProblem } from "../../ops/http/exchange.js";
 import { overloaded } from "../../ops/http/limits.js";
 import type { Reading } from "../../ops/telemetry/instruments.js";
-import { maxHeapBytes } from "../../sqlite/base/heap-limit.js";
+import { maxHeapBytes, maxMemoryBytes } from "../../sqlite/base/heap-limit.js";
 import { footprintOf, type KvMachine } from "./kv-machine.js";
 
 /**
@@ -131,9 +130,4 @@ const OWN_HEAP_BYTES = 64 * MIB;
  */
 export function defaultQuotaBytes(heapBytes = maxHeapBytes(), memoryBytes = maxMemoryBytes()): number {
   return Math.max(MIB, Math.floor(Math.min((heapBytes - OWN_HEAP_BYTES) / 4, memoryBytes / 8)));
-}
-
-/** The memory of the container or the machine. Without a limit, `constrainedMemory` is 0, undefined or 2^64. */
-function maxMemoryBytes(): number {
-  return Math.min(totalmem(), process.constrainedMemory() || Infinity);
 }
