@@ -47,6 +47,7 @@ export class Encoder {
     private readonly maxValues: number,
     private readonly kindOfValue = kindOf,
     private readonly grammar = STRICT,
+    private readonly adviceOnParts = "split it, or pass it as a Uint8Array",
   ) {}
 
   /**
@@ -140,7 +141,7 @@ export class Encoder {
     if (depth > this.grammar.maxDepth) throw this.#refusal(TOO_DEEP);
     this.#values += keys === null ? count : 2 * count;
     if (this.#values > this.maxValues)
-      throw new EncodingError(`the value has more than ${this.maxValues} parts; split it, or pass it as a Uint8Array`);
+      throw new EncodingError(`the value has more than ${this.maxValues} parts; ${this.adviceOnParts}`);
     if (count < 16) this.#out.byte((keys === null ? 0x90 : 0x80) + count);
     else if (count <= 0xffff) this.#writeHeader(keys === null ? 0xdc : 0xde, 2, count);
     else this.#writeHeader(keys === null ? 0xdd : 0xdf, 4, count);

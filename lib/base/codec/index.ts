@@ -35,7 +35,7 @@ const SLICE_BYTES = 32 << 10;
  * codec.decode(codec.encode({ add: 1 })); // { add: 1 }
  */
 export function msgpackCodec<T>(): Codec<T> {
-  return codecOf(kindOfCopied);
+  return codecOf(kindOfCopied, MAX_COMMAND_VALUES, STRICT);
 }
 
 /**
@@ -43,8 +43,8 @@ export function msgpackCodec<T>(): Codec<T> {
  * class as its fields, and a `Set` as an array. That is safe for a command, because every node applies the decoded copy, even the proposer.
  * It refuses an instance with a getter or `toJSON`, because its public fields may not be its whole content.
  */
-export function defaultCommandCodec<T>(): Codec<T> {
-  return commandCodecOf((value) => hasOnlyFields(value) && !hasGetterOrToJson(value as object));
+export function defaultCommandCodec<T>(adviceOnParts?: string): Codec<T> {
+  return commandCodecOf((value) => hasOnlyFields(value) && !hasGetterOrToJson(value as object), adviceOnParts);
 }
 
 /** Like `defaultCommandCodec`, but takes those instances too. For applying entries, which must keep their outcome. */
@@ -52,8 +52,10 @@ export function lenientCommandCodec<T>(): Codec<T> {
   return commandCodecOf(hasOnlyFields);
 }
 
-function commandCodecOf<T>(takesFields: (value: unknown) => boolean): Codec<T> {
-  return codecOf((value) => kindOfCopied(value) ?? (takesFields(value) ? "object" : isSet(value) ? "array" : null));
+function commandCodecOf<T>(takesFields: (value: unknown) => boolean, advice?: string): Codec<T> {
+  const kindOfValue: typeof kindOf = (value) =>
+    kindOfCopied(value) ?? (takesFields(value) ? "object" : isSet(value) ? "array" : null);
+  return codecOf(kindOfValue, MAX_COMMAND_VALUES, STRICT, advice);
 }
 
 /** Like `msgpackCodec`, for what a member shows to its clients. The caller limits the bytes; nothing limits the values. */
@@ -74,12 +76,12 @@ function hasGetterOrToJson(object: object | null): boolean {
   return hasGetterOrToJson(Object.getPrototypeOf(object) as object | null);
 }
 
-function codecOf<T>(kindOfValue: typeof kindOf, maxValues = MAX_COMMAND_VALUES, grammar = STRICT): Codec<T> {
+function codecOf<T>(kindOfValue: typeof kindOf, maxValues: number, grammar: Grammar, advice?: string): Codec<T> {
   const decoder = new Decoder(maxValues, "copies", undefined, grammar);
   let idle: Encoder | null = null;
   const encode = boundedEncode((value: T, headBytes, maxBytes) => {
     // A getter in `value` may call `encode` again. That nested call must not reuse the busy encoder.
-    const encoder = idle ?? new Encoder(maxValues, kindOfValue, grammar);
+    const encoder = idle ?? new Encoder(maxValues, kindOfValue, grammar, advice);
     idle = null;
     const bytes = encoder.encode(value, headBytes, maxBytes);
     idle = encoder;

@@ -1,9 +1,9 @@
 import { join } from "node:path";
 import { noop } from "rxjs";
-import { defaultCommandCodec } from "../../base/codec/index.js";
 import type { Codec } from "../../base/ports.js";
 import { userPath } from "../../node/storage/user-path.js";
 import { loadDriver } from "../../sqlite/base/driver.js";
+import { actionCodec } from "../../sqlite/entries/calls.js";
 import type { ActionOf, DatabaseTransactions } from "../../sqlite/base/program.js";
 import { databaseKind } from "../../sqlite/kind.js";
 import { SqliteMachine } from "../../sqlite/machine.js";
@@ -48,7 +48,7 @@ export async function openDatabaseIn<T extends DatabaseTransactions<Orm>, Q, Orm
   const program = { migrations: [...migrations], transactions, orm, timerMigrations, pureQueries };
   directory ??= join(userPath("dataDir", options.node.dataDir, noop), "state"); // the node warns of an odd path
   const machine = new SqliteMachine({ driver: loadDriver(), directory, program, clock: clockOf(options.node) });
-  const { commandCodec = defaultCommandCodec() } = options.node;
+  const { commandCodec = actionCodec } = options.node;
   const kind = databaseKind<ActionOf<T>>(machine, program, commandCodec as Codec<SessionCommand<ActionOf<T>>>);
   const [connected, settings] = await startStore(kind, options);
   const { clock } = connected.node.internals;

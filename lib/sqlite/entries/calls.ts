@@ -84,7 +84,7 @@ export function isMigration(command: unknown): command is Migration {
   return isCount(migration) && typeof text === "string";
 }
 
-export const actionCodec = defaultCommandCodec<unknown>();
+export const actionCodec = defaultCommandCodec<unknown>("split the transaction into smaller ones");
 export const valueCodec = msgpackCodec<unknown>();
 
 /** The bytes of `{ value }` that come before those of the value. */
