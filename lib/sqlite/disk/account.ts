@@ -65,8 +65,8 @@ export class DiskAccount {
     private readonly keyBytes: () => number,
   ) {
     const temporary = process.env["SQLITE_TMPDIR"] ?? "";
-    this.otherVolume =
-      existsSync(temporary) && statSync(temporary).dev !== fstatSync(file.descriptor).dev ? temporary : null;
+    const exists = temporary !== "" && existsSync(temporary); // the permission model would refuse the empty path
+    this.otherVolume = exists && statSync(temporary).dev !== fstatSync(file.descriptor).dev ? temporary : null;
   }
 
   /** Cheap enough for each transaction. The time is the machine's, like the disk. */

@@ -5,6 +5,7 @@ import { CHECKPOINT_HEADER } from "../../base/checkpoint.js";
 import { ByteReader } from "../../base/chunks.js";
 import { OutdatedError, StorageError } from "../../base/errors.js";
 import { fieldsOf } from "../../base/fields.js";
+import { syncHandle } from "../../node/storage/file/disk.js";
 import { passPages } from "../../store/sessions/keys/key-codec.js";
 import type { TableView } from "../../store/sessions/session-table.js";
 import { decodeUpToPages, hasPages } from "../../store/sessions/table-codec.js";
@@ -123,9 +124,9 @@ async function writeDurably(path: string, chunks: AsyncIterable<Uint8Array>, sig
       unsynced += chunk.length;
       if (unsynced < SYNC_BYTES) continue;
       unsynced = 0;
-      await handle.datasync();
+      await syncHandle(handle, "datasync");
     }
-    await handle.sync();
+    await syncHandle(handle);
   } finally {
     await handle.close();
   }

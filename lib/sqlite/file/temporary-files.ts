@@ -26,7 +26,7 @@ function replaceSetting({ Database }: Driver, old: string, candidates: readonly 
   const db = new Database(":memory:"); // the pragma drops the temporary tables of its connection
   try {
     const current = (db.pragma("temp_store_directory", { simple: true }) as string | undefined) ?? "";
-    if (current !== old && existsSync(current)) return;
+    if (current !== old && current !== "" && existsSync(current)) return;
     const next = candidates.find((path) => existsSync(path)) ?? "";
     db.pragma(`temp_store_directory = '${next.replaceAll("'", "''")}'`);
   } finally {

@@ -9,7 +9,7 @@ import type { StorageIdentity } from "../../../base/ports.js";
 import type { Incarnation } from "../../../core/entry.js";
 import type { Move } from "../../../core/move.js";
 import { damage } from "./damage.js";
-import { DIRECTORY_MODE, FILE_MODE, type Files, POOL } from "./disk.js";
+import { DIRECTORY_MODE, FILE_MODE, type Files, POOL, syncHandle } from "./disk.js";
 import { hasCode } from "./shortages.js";
 
 const HELD = "lock-";
@@ -404,7 +404,7 @@ export async function syncDirectory(directory: string, files = POOL): Promise<vo
   if (process.platform === "win32") return;
   const handle = await files.open(directory, "r");
   try {
-    await handle.sync();
+    await syncHandle(handle);
   } catch (error) {
     // Some file systems, such as the shared folders of virtual machines, have no such call. That is no failure of the disk.
     if (!hasCode(error, "EINVAL", "ENOTSUP")) throw error;
@@ -420,7 +420,7 @@ export async function replaceFile(file: string, content: string, files: Files): 
     const handle = await files.open(temporary, "w", FILE_MODE);
     try {
       await handle.writeFile(content);
-      await handle.sync();
+      await syncHandle(handle);
     } finally {
       await handle.close();
     }

@@ -42,6 +42,16 @@ export interface OpenFile {
  */
 export const POOL: Files = promises;
 
+/** The permission model of Node.js forbids every `fsync`, but doesn't cover the threads that `--allow-worker` permits. */
+export function mustSyncInThread(): boolean {
+  return (process as Partial<typeof process>).permission?.has("worker") === true;
+}
+
+/** Syncs a file that the application's thread may have opened. */
+export function syncHandle(handle: OpenFile, method: "sync" | "datasync" = "sync"): Promise<void> {
+  return mustSyncInThread() ? new DiskWorker(0).call("fsyncSync", [handle.fd]) : handle[method]();
+}
+
 /** After this long without calls or open files, a disk thread exits to free its memory. */
 const IDLE_MS = 10_000;
 /** How long to wait before trying again after a thread has failed to start. */

@@ -13,7 +13,7 @@ import type { Storage } from "../../../base/ports.js";
 import type { SnapshotMeta } from "../../../core/messages.js";
 import { damage } from "./damage.js";
 import { doAll, syncDirectory } from "./directory.js";
-import { FILE_MODE, type Files, type OpenFile, POOL } from "./disk.js";
+import { FILE_MODE, type Files, type OpenFile, POOL, syncHandle } from "./disk.js";
 import { hasCode, isOutOfSpace } from "./shortages.js";
 
 /**
@@ -105,7 +105,7 @@ export async function prepareSnapshot(
         bytes,
       };
       await forSnapshot(handle.writeFile(footerOf(complete)));
-      await forSnapshot(handle.sync());
+      await forSnapshot(syncHandle(handle));
       return {
         meta: complete,
         publish: (isBeingRead = false) => publish(directory, temporary, isBeingRead, files),
@@ -298,7 +298,7 @@ async function writeChunks(handle: OpenFile, chunks: AsyncIterable<Uint8Array>):
   const start = (): number => (number % CHUNKS_PER_CALL) * RECORD_BYTES;
   const write = async (bytes: Uint8Array, sync: boolean): Promise<void> => {
     await handle.writeFile(bytes);
-    if (sync) await handle.datasync();
+    if (sync) await syncHandle(handle, "datasync");
   };
   const endChunk = async (isLast: boolean): Promise<void> => {
     const end = start() + (filled === 0 ? 0 : CRC_BYTES + filled);
