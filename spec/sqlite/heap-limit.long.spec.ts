@@ -1,12 +1,12 @@
+import { totalmem } from "node:os";
 import { join } from "node:path";
-import { maxMemoryBytes } from "../../lib/sqlite/base/heap-limit.js";
 import { Child } from "../support/child.js";
 import { needing } from "../support/skipping.js";
 import { transpile } from "../support/transpile.js";
 
 const [SIZE, PERCENTAGE] = ["--max-old-space-size", "--max-old-space-size-percentage"];
 /** The percentage that gives 160 MiB. */
-const SMALL = ((100 * 160.5 * 2 ** 20) / maxMemoryBytes()).toFixed(6);
+const SMALL = ((100 * 160.5 * 2 ** 20) / Math.min(totalmem(), process.constrainedMemory() || Infinity)).toFixed(6);
 
 const describeWithFlag = needing(PERCENTAGE, process.allowedNodeEnvironmentFlags.has(PERCENTAGE), describe);
 
