@@ -1,10 +1,12 @@
-import { type Observer, Subject, throwError } from "rxjs";
+import { BehaviorSubject, type Observer, Subject, type Subscriber, Subscription, throwError } from "rxjs";
 
 /**
  * A `Subject` with a faster `next`: 15 ns per subscriber instead of 75 ns. RxJS's own version is slower because it
  * creates a closure for each value.
  */
 export class Broadcast<T> extends Subject<T> {
+  protected readonly _innerSubscribe = sweepingSubscribe(this);
+
   override next(value: T): void {
     const observers = observersOf(this);
     const first = observers[0];
@@ -20,6 +22,40 @@ export class Broadcast<T> extends Subject<T> {
       reportToRxjs(error);
     }
   }
+}
+
+/** A `BehaviorSubject` that any number of subscribers may leave at once. */
+export class CurrentBroadcast<T> extends BehaviorSubject<T> {
+  protected readonly _innerSubscribe = sweepingSubscribe(this);
+}
+
+/** The private parts of a `Subject` in RxJS 7. */
+interface SubjectParts<T> {
+  readonly isStopped: boolean;
+  observers: Subscriber<T>[];
+  currentObservers: null;
+}
+
+/**
+ * Replaces the method that adds a subscriber. RxJS splices each one that leaves out of an array, which takes seconds
+ * for 20,000. Here a closed subscriber stays, and ignores its values, until half of them are closed.
+ */
+function sweepingSubscribe<T>(subject: Subject<T>): (subscriber: Subscriber<T>) => Subscription {
+  const parts = subject as unknown as SubjectParts<T>;
+  let closedCount = 0;
+  const leave = (): void => {
+    closedCount += 1;
+    if (parts.isStopped || 2 * closedCount < parts.observers.length) return;
+    parts.observers = parts.observers.filter(({ closed }) => !closed);
+    parts.currentObservers = null;
+    closedCount = 0;
+  };
+  return (subscriber) => {
+    if (parts.isStopped) return Subscription.EMPTY;
+    parts.observers.push(subscriber);
+    parts.currentObservers = null;
+    return new Subscription(leave);
+  };
 }
 
 /** Returns the subject's internal list of subscribers, not a copy. */

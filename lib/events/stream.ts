@@ -1,7 +1,7 @@
 import { BehaviorSubject, concat, defer, map, Observable, type Observer, of, scan, skipWhile } from "rxjs";
 import { withoutContext } from "../base/async-context.js";
 import type { Clock } from "../base/ports.js";
-import { Broadcast } from "../base/subjects.js";
+import { Broadcast, CurrentBroadcast } from "../base/subjects.js";
 import type { EventType, RaftEvent, RaftEventBody } from "../core/events.js";
 import { CallCounter } from "./call-counter.js";
 import { ListenerFailures } from "./failures.js";
@@ -91,7 +91,7 @@ export class EventStream<F extends Fold = MetricsFold> {
     private readonly options: EventStreamOptions,
   ) {
     const { reporter, onUnhandledError, pace = UNPACED } = options;
-    const folds = new BehaviorSubject(fold);
+    const folds = new CurrentBroadcast(fold);
     const events = new Broadcast<RaftEvent>();
 
     this.turns.pipe(scan(foldTurn, fold)).subscribe(folds);

@@ -1,4 +1,5 @@
 import { defer, distinctUntilChanged, map, merge, type Observable, of, share, tap } from "rxjs";
+import { Broadcast } from "../base/subjects.js";
 import { diagnoseMetrics } from "../events/diagnosis.js";
 import type { ApplicationStream } from "../events/internals.js";
 import type { LiveValue, RaftMetrics } from "../events/metrics.js";
@@ -21,7 +22,7 @@ export function connectionsOf(metrics: LiveValue<RaftMetrics>): Observable<Conne
     map(connectionOf),
     distinctUntilChanged((before, now) => before === now && !hasNewSubscriber),
     tap(() => (hasNewSubscriber = false)),
-    share(),
+    share({ connector: () => new Broadcast() }),
   );
   const current = defer(() => {
     hasNewSubscriber = true;

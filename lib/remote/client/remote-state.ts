@@ -6,7 +6,6 @@ import {
   map,
   merge,
   type Observable,
-  Subject,
   type Subscription,
   switchMap,
   tap,
@@ -14,6 +13,7 @@ import {
 import { Interruption } from "../../base/call.js";
 import { AccessError, messageOf } from "../../base/errors.js";
 import { isPromise } from "../../base/ports.js";
+import { Broadcast } from "../../base/subjects.js";
 import { pause } from "../../base/waits.js";
 import type { Attempt } from "../../store/coordination/coordinator.js";
 import { retryUntil } from "../../store/coordination/retrying.js";
@@ -48,7 +48,7 @@ export class RemoteState {
   readonly #decoded = new WeakMap<Uint8Array, Received | null>();
   /** False once tags alone have not sufficed, because that costs a second request. */
   #triesTags = true;
-  #loopEnded = new Subject<never>();
+  #loopEnded = new Broadcast<never>();
   /** That of the latest request before the latest refusal. */
   #refusedSerial = 0;
   /** True from a refusal until the loop runs again or the store stops. */
@@ -182,7 +182,7 @@ export class RemoteState {
   #resume(): void {
     if (!this.#isRefused) return;
     this.#isRefused = false;
-    this.#loopEnded = new Subject();
+    this.#loopEnded = new Broadcast();
     this.follow();
   }
 

@@ -1,8 +1,9 @@
-import { BehaviorSubject, Subject } from "rxjs";
+import { Subject } from "rxjs";
 import { Baseline } from "../../base/codec/delta.js";
 import { viewCodec } from "../../base/codec/index.js";
 import { patchBetween, patched } from "../../base/codec/patch.js";
 import { AccessError } from "../../base/errors.js";
+import { CurrentBroadcast } from "../../base/subjects.js";
 import type { ClockAndRandom } from "../../store/coordination/clock-and-random.js";
 import type { LogIndex } from "../../core/entry.js";
 import { type Calls, RENEWAL_MS } from "../member/protocol.js";
@@ -36,7 +37,7 @@ export interface Origin {
 /** The view and the answers that a remote store wants, and those that it has. It makes no request itself. */
 export class Replica {
   /** Null before the first view, and after an `AccessError`. It never ends. */
-  readonly shown = new BehaviorSubject<Shown | null>(null);
+  readonly shown = new CurrentBroadcast<Shown | null>(null);
   /** Emits after the subscribers have got a view and its answers. */
   readonly published = new Subject<void>();
   /** Emits a serial. A stream with a lower one may have a former grant, and must be replaced. */

@@ -2,6 +2,7 @@ import { BehaviorSubject, type Observable } from "rxjs";
 import { withoutContext } from "../../base/async-context.js";
 import { isEqual } from "../../base/codec/patch.js";
 import { type Clock, systemClock } from "../../base/ports.js";
+import { CurrentBroadcast } from "../../base/subjects.js";
 import type { LogIndex } from "../../core/entry.js";
 import type { Evolution } from "./evolution.js";
 
@@ -106,7 +107,7 @@ export function pacedState<S>(current: BehaviorSubject<Shown<S>>, clock: Clock, 
       return state;
     },
   });
-  const shown = new BehaviorSubject(latest.isOnDemand ? timed(latest) : latest);
+  const shown = new CurrentBroadcast(latest.isOnDemand ? timed(latest) : latest);
   const publish = (): void => {
     cancelTimer?.();
     [cancelTimer, restsUntil] = [null, Math.min(restsUntil, clock.now())];
