@@ -37,6 +37,7 @@ import { mayDefer, runStatements } from "./sql-batch.js";
 import { StoppedWrites } from "../../migrations/checks/stopped-writes.js";
 import { DATABASE_TIMER_BYTES, type StoredTimer } from "../../timers/timer-index.js";
 import { actionOf, timerIn, timerNamesIn, valuesOf } from "../../timers/timer-rows.js";
+import { onlyAdds } from "../../statements/migration-script.js";
 import { rowidCheckOf, WriteGuard } from "../../statements/write-guard.js";
 
 /** These errors say nothing about the call, so another member may succeed. */
@@ -372,7 +373,7 @@ export class Trial {
       throw pasting === null ? cause : new Error(`${reasonOf(cause)}; ${pasting}`, { cause });
     }
     if (tables.definitions !== ownDefinitions) throw new Error("it changes a table of rxraft");
-    rowidCheckOf(db)();
+    if (!onlyAdds(entry.text)) rowidCheckOf(db)(); // an addition chooses no rowid
     const problem = problemIn(db, { text: entry.text, before });
     if (problem !== null) throw new Error(problem);
   }
