@@ -4,6 +4,7 @@ import { join } from "node:path";
 import { parseArgs } from "node:util";
 import { createTerminal, EXIT, shortMessageOf } from "../../lib/cli/terminal.js";
 import { integerFlag, interruptSignal, namingFlag, runTool } from "../support/tool.js";
+import { selectCases } from "./growth/cases.js";
 import { limiter, orders } from "./parts/beside-servers.js";
 import { bundle } from "./parts/clients/bundle.js";
 import { remoteDispatch } from "./parts/clients/dispatch.js";
@@ -17,6 +18,7 @@ import { delays, stalls } from "./parts/delays.js";
 import { heapFlags } from "./parts/flags.js";
 import { followed } from "./parts/followed.js";
 import { footprint } from "./parts/footprint.js";
+import { growth } from "./parts/growth.js";
 import { idempotency, keyedHours } from "./parts/idempotency.js";
 import { hops } from "./parts/hops.js";
 import { largeCommands, library, manyKeys } from "./parts/library.js";
@@ -94,6 +96,7 @@ const PARTS = [
   { name: "flags", measure: heapFlags, title: "only on request: what the flags for a small container save and cost" },
   { name: "cost", measure: orderCost, title: `only on request: its CPU time for an order, beside ${COST_BASELINE}` },
   { name: "sqltimers", measure: sqlTimers, title: "only on request: memory, pauses and recovery with 270,000 timers" },
+  { name: "growth", measure: growth, title: "only on request: each feature at its usual size and at ten times that" },
 ];
 const NAMES = PARTS.map(({ name }) => name);
 const ON_REQUEST = PARTS.flatMap(({ name, title }) => (title.startsWith("only on request") ? [name] : []));
@@ -122,6 +125,9 @@ ${PARTS.map(({ name, title }) => `  ${name.padEnd(13)}${title}`).join("\n")}
                         read,remote,64. May be given more than once. The words are write, read or stale; follower,
                         remote or spread; 1, 3 or 64 callers; and budget, for a row that has one.
                         In the part counted, they are propose, dispatch, limiter, order or read; and 1, 63 or 64.
+  --case <names>        in the part "growth", run only these cases or areas, such as table,pipes. An unknown name
+                        lists them all
+  --scale <factor>      in the part "growth", multiplies the sizes of the cases, such as 0.37 or 3 (default 1)
   --no-peers            measure only rxraft
   --build <directory>   the build to measure (default: dist)
   --against <build>     another build, such as ../other-clone/dist, which takes turns with this one in the parts
@@ -148,6 +154,8 @@ function parseFlags(args: readonly string[]): Setting | null {
       rate: text,
       expiry: text,
       only: { type: "string", multiple: true },
+      case: { type: "string", multiple: true },
+      scale: text,
       "no-peers": { type: "boolean" },
       build: text,
       against: { type: "string", multiple: true },
@@ -157,12 +165,15 @@ function parseFlags(args: readonly string[]): Setting | null {
   if (values.help === true) return null;
   for (const name of positionals)
     if (!NAMES.includes(name)) throw new Error(`there is no part "${name}"; the parts are ${NAMES.join(", ")}`);
+  const cases = (values.case ?? []).flatMap((names) => names.split(","));
   return {
     parts: positionals.length === 0 ? NAMES.filter((name) => !ON_REQUEST.includes(name)) : positionals,
     only: (values.only ?? []).map((words) => namingFlag("only", () => checkSelector(words))),
+    cases: namingFlag("case", () => selectCases(cases)),
+    scale: positiveFlag("scale", values.scale ?? "1", 100),
     rounds: integerFlag("rounds", values.rounds, 1, 1000, 5),
-    seconds: secondsFlag("seconds", values.seconds ?? "1"),
-    warmUpSeconds: secondsFlag("warm-up", values["warm-up"] ?? "12"),
+    seconds: positiveFlag("seconds", values.seconds ?? "1", 3600),
+    warmUpSeconds: positiveFlag("warm-up", values["warm-up"] ?? "12", 3600),
     slowdown: integerFlag("slow", values.slow, 1, 20, 1),
     stateMegabytes:
       values["state-mb"] === undefined ? [1, 10, 100] : [integerFlag("state-mb", values["state-mb"], 1, 10_000, 1)],
@@ -176,10 +187,10 @@ function parseFlags(args: readonly string[]): Setting | null {
   };
 }
 
-function secondsFlag(name: string, text: string): number {
-  const seconds = Number(text);
-  if (!(seconds > 0 && seconds <= 3600)) throw new Error(`--${name}: "${text}" is not a number above 0 and up to 3600`);
-  return seconds;
+function positiveFlag(name: string, text: string, max: number): number {
+  const value = Number(text);
+  if (!(value > 0 && value <= max)) throw new Error(`--${name}: "${text}" is not a number above 0 and up to ${max}`);
+  return value;
 }
 
 function buildFlag(name: string, build: string): string {

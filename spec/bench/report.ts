@@ -48,6 +48,10 @@ const TABLES = {
     ],
   },
   checks: { title: "Checks of the orders service", header: ["check", "checked", "wrong", "verdict"] },
+  growth: {
+    title: "Growth",
+    header: ["case", "usual size", "step", "its job is", "CPU ms, usual / ten times the size", "ratio", "grows"],
+  },
   alone: { title: "rxraft alone", header: ["what", "measured"] },
 } as const;
 
@@ -70,6 +74,7 @@ export class Report {
     clients: [],
     service: [],
     checks: [],
+    growth: [],
     alone: [],
   };
   readonly #notes: string[] = [];

@@ -3,6 +3,7 @@ import { resolve } from "node:path";
 import { pathToFileURL } from "node:url";
 import { findFree } from "../../lib/cli/cluster.js";
 import { shortMessageOf } from "../../lib/cli/terminal.js";
+import type { Case } from "./growth/rig.js";
 import { Program, type ProgramOptions } from "./orders.js";
 import type { Report } from "./report.js";
 import { buildTool, type Tool } from "./tools.js";
@@ -11,6 +12,9 @@ export interface Setting {
   readonly parts: readonly string[];
   /** Selects rows of the parts `orders`, `limiter` and `counted`; see rows.ts. */
   readonly only: readonly string[];
+  /** The cases of the part `growth`, and the factor of their sizes. */
+  readonly cases: readonly Case[];
+  readonly scale: number;
   /** The directory with the library's `index.js`. */
   readonly build: string;
   /** Directories with other builds, which take turns with this one. */

@@ -13,6 +13,18 @@ export function cpuMs(programs: readonly Process[]): number {
   return TICK_MS * ticks.reduce((sum, each) => sum + Number(each), 0);
 }
 
+/** The CPU time that all threads of this process have used. */
+export function ownCpuMs(): number {
+  const { user, system } = process.cpuUsage();
+  return (user + system) / 1000;
+}
+
+/** The CPU time of this process's children that have ended. Needs Linux. */
+export function endedChildrenCpuMs(): number {
+  const ticks = readFileSync("/proc/self/stat", "utf8").split(" ").slice(15, 17);
+  return TICK_MS * ticks.reduce((sum, each) => sum + Number(each), 0);
+}
+
 export function residentMiB(programs: readonly Process[]): number {
   const pids = programs.map(({ pid }) => pid).join(",");
   const kibibytes = execFileSync("ps", ["-o", "rss=", "-p", pids], { encoding: "utf8" }).trim().split("\n").map(Number);
