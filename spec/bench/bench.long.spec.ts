@@ -143,7 +143,16 @@ describe("--only", () => {
 describe("npm run bench", () => {
   const MAIN = "spec/bench/main.ts";
   let built: Transpiled;
-  beforeAll(() => (built = transpile([MAIN, "lib/index.ts", "lib/open/sqlite/open.ts"])));
+  const ENTRY_POINTS = [
+    "lib/index.ts",
+    "lib/open/sqlite/index.ts",
+    "lib/ops/http/index.ts",
+    "lib/ops/recovery/index.ts",
+    "lib/ops/telemetry/prometheus.ts",
+    "lib/remote/client/index.ts",
+    "lib/testing/index.ts",
+  ];
+  beforeAll(() => (built = transpile([MAIN, ...ENTRY_POINTS])));
   afterAll(() => built.dispose());
 
   it("measures the chosen parts without the peers, and prints their rows", async () => {
@@ -169,6 +178,17 @@ describe("npm run bench", () => {
     ]);
   });
 
+  it("measures the growth of the chosen cases, at the chosen sizes", async () => {
+    const flags = ["--build", dirname(built.file("lib/index.ts")), "--case", "keys,client-reads", "--scale", "0.01"];
+    const { code, lines } = await Child.node(built.file(MAIN), "growth", ...flags).ended;
+    expect(code).toBe(0);
+    expect(lines.filter((line) => /^\| (keys .* repeats|the requests|steps)/.test(line))).toEqual([
+      expect.stringMatching(/^\| the requests of one client, with 50 reads at once \| \d+ \| at most 50 \|/),
+      expect.stringMatching(/^\| steps that grow faster than their job, of 5 \| \d \| at most 0 \|/),
+      expect.stringMatching(/^\| keys \| 91 idempotency keys \| 2,000 repeats \| constant \| [\d.,]+ \/ [\d.,]+ \|/),
+    ]);
+  });
+
   it("says what to install if a server is missing", async () => {
     const args = [built.file(MAIN), "limiter", "--build", dirname(built.file("lib/index.ts"))];
     const { code, lines } = await new Child(process.execPath, args, { env: { PATH: "" } }).ended;
@@ -183,6 +203,8 @@ describe("npm run bench", () => {
       "--against: nowhere has no index.js; run `npm run build` in that clone and name its dist directory",
     ],
     [["--only", "read,leader"], '--only: no row has the words "read,leader"; the rows are write,follower,1 '],
+    [["--case", "table,chair"], '--case: there is no case or area "chair"; the areas and their cases are\n  stores: '],
+    [["--scale", "0"], '--scale: "0" is not a number above 0 and up to 100'],
     [["--seconds", "0"], '--seconds: "0" is not a number above 0 and up to 3600'],
   ])("says which argument is wrong in %j", async (args, sentence) => {
     const { code, stderr } = await Child.node(built.file(MAIN), ...args).ended;

@@ -52,6 +52,11 @@ export class Stage {
     this.#directory = mkdtempSync(resolve(".rxraft/bench-"));
   }
 
+  /** True once the part has ended, also by Ctrl-C. */
+  get isClosed(): boolean {
+    return this.#isClosed;
+  }
+
   start<Orders>(
     file: string,
     args: readonly string[],

@@ -8,6 +8,7 @@ import { numbers } from "../report.js";
 import { type Stage, urlOf } from "../stage.js";
 
 const CASE_LIMIT_MS = 600_000;
+const WARM_UP_RUNS = 2;
 /** A collector in other threads would go on during the next step. Many cases provoke warnings on purpose. */
 const NODE_FLAGS = ["--expose-gc", "--single-threaded-gc", "--no-warnings"];
 
@@ -22,6 +23,7 @@ export async function growth(stage: Stage): Promise<void> {
     try {
       verdicts.push(...(await measure(stage, each)));
     } catch (error) {
+      if (stage.isClosed) throw error;
       report.note(`The case "${each.name}" failed: ${shortMessageOf(error)}`);
       failed.push(each.name);
     }
@@ -60,8 +62,10 @@ async function runAtBothSizes(stage: Stage, { name }: Case, size: number): Promi
   const limit = setTimeout(() => void program.kill(), CASE_LIMIT_MS);
   try {
     await program.ready();
-    await program.ask("run", { size }); // to warm up
-    return [await program.ask("run", { size }), await program.ask("run", { size: FACTOR * size })];
+    // The optimizer's work counts as CPU time, so a usual run before the large one would hide growth.
+    for (let run = 0; run < WARM_UP_RUNS; run++) await program.ask("run", { size });
+    const large = await program.ask("run", { size: FACTOR * size });
+    return [await program.ask("run", { size }), large];
   } finally {
     clearTimeout(limit);
     await program.kill();
