@@ -1,4 +1,5 @@
 // The transactions, queries and plain SQL of a database.
+import { randomUUID } from "node:crypto";
 import { firstValueFrom } from "rxjs";
 import { finish, openDatabases } from "../clusters.js";
 import { opsOf } from "../http.js";
@@ -34,14 +35,15 @@ async function batches(rig: Rig, size: number): Promise<void> {
   const select = d1.prepare("SELECT * FROM rows WHERE id = ?");
   const ids = range(size);
   const values = ids.map((id) => `(NULL, 'user', 'text; ${id}')`);
-  const texts = values.map((each) => `INSERT INTO rows VALUES ${each};`);
+  // The cache of statements would hold repeated texts at the usual size, but not at the large one.
+  const newTexts = () => ids.map((id) => `INSERT INTO rows VALUES (NULL, '${randomUUID()}', 'text; ${id}');`);
   const placeholders = ids.map(() => "(?, ?, ?)").join();
   const parameters = ids.flatMap(() => [null, "user", "text"]);
 
   await rig.linear("a batch of one statement", () => d1.batch(ids.map(() => insert.bind("user", "text"))));
-  await rig.linear("a batch of different texts", () => d1.batch(texts.map((text) => d1.prepare(text))));
+  await rig.linear("a batch of different texts", () => d1.batch(newTexts().map((text) => d1.prepare(text))));
   await rig.linear("a batch of reads", () => d1.batch(ids.map((id) => select.bind(id))));
-  await rig.linear("`exec`", () => d1.exec(texts.join("\n")));
+  await rig.linear("`exec`", () => d1.exec(newTexts().join("\n")));
   await rig.linear("one insert with values", () => d1.prepare(`INSERT INTO rows VALUES ${values.join()}`).run());
   await rig.linear("one insert with parameters", () =>
     d1
@@ -49,7 +51,7 @@ async function batches(rig: Rig, size: number): Promise<void> {
       .bind(...parameters)
       .run(),
   );
-  await rig.linear("POST /sql", () => ask("/sql", { sql: texts.join("\n"), write: true }));
+  await rig.linear("POST /sql", () => ask("/sql", { sql: newTexts().join("\n"), write: true }));
   await rig.linear("separate statements at once", () => atOnce(size, () => insert.bind("user", "text").run()));
   await rig.linear("separate transactions at once", () => atOnce(size, (at) => store.run("add", -1 - at, 1)));
 }
