@@ -33,6 +33,7 @@ export function openStores<S, A, R = never, Q = NoQueries>(
 ): Promise<Opened<TestStores<S, A, R, Q>>>;
 export function openStores<S, A, R = never, Q = NoQueries>(
   rig: Rig,
+  // eslint-disable-next-line @typescript-eslint/unified-signatures -- a union would lose the types of a reducer's parameters
   options: TestStoresOptions<S, A, R, Q>,
 ): Promise<Opened<TestStores<S, A, R, Q>>>;
 export async function openStores(rig: Rig, given: object): Promise<Opened<TestStores<unknown, unknown>>> {

@@ -88,12 +88,14 @@ async function manyClients(rig: Rig, size: number): Promise<void> {
 const QUERIES = { plus: ({ state }: { readonly state: number }, more: number): number => state + more };
 const whole = (count: number): number => count;
 
-/** A counter and its client over HTTP. A token names its user, before any dot. */
+/** A counter and its client over HTTP. The token "service" has a role. Others name their user, before any dot. */
 export async function connectOverHttp(rig: Rig, token: string | (() => string) = "service") {
   const { store } = await openStores(rig, { ...COUNTER, queries: QUERIES });
-  const rights = { view: whole, allow: true, locks: true, queries: ["plus"] };
   const handler = rig.library.ops.storeHandler(store, {
-    authorize: ({ headers }): Grant<number> => ({ user: String(headers.authorization).replace(/\..*/, ""), ...rights }),
+    authorize({ headers }): "write" | Grant<number> {
+      const [user = ""] = String(headers.authorization).replace("Bearer ", "").split(".");
+      return user === "service" ? "write" : { user, view: whole, allow: true, queries: ["plus"] };
+    },
   });
   const { server, url } = await serve(rig, handler);
   const client = await rig.library.client.connect<typeof store>([url], { token, requestTimeoutMs: NO_TIMEOUT_MS });

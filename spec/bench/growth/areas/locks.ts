@@ -9,7 +9,7 @@ import { connectOverHttp } from "./clients.js";
 export const LOCKS: readonly Case[] = [
   { name: "lock-names", size: 470, unit: "locks", run: names },
   { name: "lock-queue", size: 290, unit: "waiters for one lock", run: queue },
-  { name: "lock-client", size: 89, unit: "locks or waiters of one client", run: overHttp },
+  { name: "lock-client", size: 89, maxSize: 900, unit: "locks or waiters of one client", run: overHttp },
 ];
 
 const release = (lock: Lock) => lock.release();

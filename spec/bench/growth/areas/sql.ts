@@ -9,7 +9,7 @@ import type { Case, Rig } from "../rig.js";
 
 export const SQL: readonly Case[] = [
   { name: "sql-rows", size: 9_300, unit: "rows", run: rows },
-  { name: "sql-batch", size: 910, maxSize: 1_090, unit: "statements or rows", run: batches },
+  { name: "sql-batch", size: 910, maxSize: 1_000, unit: "statements or rows", run: batches },
   { name: "sql-tables", size: 47, unit: "tables", run: tables },
   { name: "sql-follow", size: 107, unit: "followed queries", run: follow },
 ];

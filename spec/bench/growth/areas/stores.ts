@@ -79,8 +79,8 @@ const LIST_EDITS: Readonly<Record<string, (rows: readonly Row[], id: number) => 
 
 async function list(rig: Rig, size: number): Promise<void> {
   const { store } = await openStores(rig, {
-    initial: { rows: range(size).map(rowOf) as readonly Row[], count: 0 },
-    reducer(state, [name, id]: [string, number]) {
+    initial: { rows: range(size).map(rowOf), count: 0 },
+    reducer(state: { rows: readonly Row[]; count: number }, [name, id]: [string, number]) {
       if (name === "count") return { ...state, count: id };
       return { ...state, rows: defined(LIST_EDITS[name])(state.rows, id) };
     },
