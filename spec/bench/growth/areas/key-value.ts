@@ -24,7 +24,11 @@ async function keys(rig: Rig, size: number): Promise<void> {
   await rig.linear("put, half with a TTL", () => inWaves(size, put, 50), meter);
   await rig.constant("300 pages of 100", () => oneByOne(300, page), meter);
   await rig.linear("10 watches list all", () => oneByOne(10, listAll), meter);
-  await rig.constant("20 times /state.json", () => oneByOne(20, () => ask("GET", "/state.json")), meter);
+  await rig.linear(
+    "20 hashes of the store, from /state.json",
+    () => oneByOne(20, () => ask("GET", "/state.json")),
+    meter,
+  );
   await rig.linear(
     "`rxraft list`",
     () => command(rig, "list", "--limit", `${size}`, "--endpoint", url),
