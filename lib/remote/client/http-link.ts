@@ -29,6 +29,7 @@ import { ConnectionShare } from "./page-connections.js";
 import { clientClock, foreignPageAdvice, hasFewConnections, isPage, isPageHidden } from "./page.js";
 import { Pipeline } from "./pipeline.js";
 import { queryBatcher } from "./query-batcher.js";
+import { RequestLine } from "./request-line.js";
 import {
   ACTION_REQUESTS,
   ACTION_REQUESTS_WITH_FEW_CONNECTIONS,
@@ -57,6 +58,9 @@ export class HttpLink implements Link {
   readonly mayStream: Observable<boolean>;
   readonly #codec = msgpackCodec<unknown>();
   readonly #sendBatch: Send = (...batch) => this.#post(...batch);
+  readonly #line = new RequestLine(clientClock);
+  readonly #sendInLine: Send = (calls, signal, onLife, identity) =>
+    this.#line.run(() => this.#post(calls, signal, onLife, identity), signal, onLife);
   readonly #pipeline = new Pipeline(
     () => (hasFewConnections(new URL(this.name).origin) ? ACTION_REQUESTS_WITH_FEW_CONNECTIONS : ACTION_REQUESTS),
     clientClock,
@@ -69,9 +73,9 @@ export class HttpLink implements Link {
   /** A member holds renewals back to merge them, and a release must not wait for that. A page has few connections. */
   readonly #renewals = isPage() ? this.#locks : new Batcher(2, this.#sendBatch);
   /** Each action with a new token asks whose that is. */
-  readonly #hellos = new Batcher(Infinity, this.#sendBatch);
+  readonly #hellos = new Batcher(Infinity, this.#sendInLine);
   readonly #reads = new Batcher(FIRST_QUERY_REQUESTS, (...batch) => this.#postReads(...batch), undefined, READ_CLOCK);
-  readonly #query = queryBatcher(this.#sendBatch);
+  readonly #query = queryBatcher(this.#sendInLine);
   readonly #hedger = new Hedger(clientClock);
   readonly #share: ConnectionShare;
   /** A rate limiter may mean only one user. The link's own rests are for strangers. */
@@ -149,7 +153,8 @@ export class HttpLink implements Link {
     const sent: { readonly call: Call; readonly answer: Promise<Answer> }[] = [];
     const answerOf = (call: Call): Promise<Answer> => {
       let equal = sent.find((each) => isEqual(each.call, call, 0));
-      if (equal === undefined) sent.push((equal = { call, answer: this.#callAlone(call, ...request) }));
+      if (equal === undefined)
+        sent.push((equal = { call, answer: this.#sendInLine([call], ...request).then(([only]) => only as Answer) }));
       return equal.answer;
     };
     return Promise.all(calls.map((call) => answerOf({ ...call, timeoutMs })));

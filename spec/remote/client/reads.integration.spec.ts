@@ -3,6 +3,7 @@ import { Random } from "../../../lib/core/random.js";
 import { TimeoutError } from "../../../lib/index.js";
 import { storeHandler } from "../../../lib/ops/http/index.js";
 import { connect } from "../../../lib/remote/client/index.js";
+import { RequestLine } from "../../../lib/remote/client/request-line.js";
 import { openTestStores } from "../../../lib/testing/index.js";
 import { listen, when } from "../../support/served-store.js";
 
@@ -186,3 +187,20 @@ describe("a read", () => {
     },
   );
 });
+
+test.each(["read", "query"])(
+  "600 users who call %s at once wait in one line, and get their own answers",
+  async (method) => {
+    const world = await open();
+    world.viewOf = (_, user) => user;
+    const store = await world.connect({ state: false });
+    const inLine = jest.spyOn(RequestLine.prototype, "run");
+    cleanUps.push(() => inLine.mockRestore());
+    const users = Array.from({ length: 600 }, (_, at) => `user-${at}`);
+    const call = (token: string) =>
+      method === "read" ? store.read({ token }) : store.query("owners", undefined, { token });
+    expect(await Promise.all(users.map(call))).toEqual(method === "read" ? users : users.map(() => ["ann", "bob"]));
+    expect(inLine.mock.calls.length).toBeGreaterThanOrEqual(600);
+    expect(new Set(inLine.mock.contexts).size).toBe(1);
+  },
+);
