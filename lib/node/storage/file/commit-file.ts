@@ -12,7 +12,7 @@ import { type Disk, FILE_MODE, type Files } from "./disk.js";
 import { SECTOR_BYTES } from "./log-record.js";
 import type { LogWriter } from "./log-writer.js";
 import { readPart } from "./segment.js";
-import { hasCode, isOutOfSpace } from "./shortages.js";
+import { hasCode, isOutOfSpace, orNullOn } from "./shortages.js";
 
 export const COMMIT_FILE = "commit";
 
@@ -203,10 +203,7 @@ function encode({ isFinal, incarnation, last, currentTerm, logEnd, note = "", ap
 
 /** Returns null if the file is missing, is damaged, or has another version. */
 async function read(file: string, files: Files): Promise<Content | null> {
-  const handle = await files.open(file, "r").catch((error: unknown) => {
-    if (hasCode(error, "ENOENT")) return null;
-    throw error;
-  });
+  const handle = await orNullOn(files.open(file, "r"), "ENOENT");
   if (handle === null) return null;
   const bytes = await readPart(handle, 0, SECTOR_BYTES).finally(() => handle.close());
   const view = new DataView(bytes.buffer);

@@ -10,7 +10,7 @@ import type { Incarnation } from "../../../core/entry.js";
 import type { Move } from "../../../core/move.js";
 import { damage } from "./damage.js";
 import { DIRECTORY_MODE, FILE_MODE, type Files, POOL, syncHandle } from "./disk.js";
-import { hasCode } from "./shortages.js";
+import { hasCode, orNullOn } from "./shortages.js";
 
 const HELD = "lock-";
 const STARTING = "starting-";
@@ -128,13 +128,8 @@ function fileSystemOf(path: string, mounts: string): string {
 }
 
 /** Awaits a file call on `/proc`. Returns null if the system has no `/proc`, or if a sandbox hides it. */
-async function fromProc<T>(call: Promise<T>): Promise<T | null> {
-  try {
-    return await call;
-  } catch (error) {
-    if (hasCode(error, "ENOENT", "EACCES", "EPERM", "ERR_ACCESS_DENIED")) return null;
-    throw error;
-  }
+function fromProc<T>(call: Promise<T>): Promise<T | null> {
+  return orNullOn(call, "ENOENT", "EACCES", "EPERM", "ERR_ACCESS_DENIED");
 }
 
 /**
@@ -356,13 +351,8 @@ export function writeMove(directory: string, move: Move, files = POOL): Promise<
 }
 
 /** Returns null if the file is missing. */
-export async function readText(file: string, files: Files): Promise<string | null> {
-  try {
-    return await files.readFile(file, "utf8");
-  } catch (error) {
-    if ((error as NodeJS.ErrnoException).code === "ENOENT") return null;
-    throw error;
-  }
+export function readText(file: string, files: Files): Promise<string | null> {
+  return orNullOn(files.readFile(file, "utf8"), "ENOENT");
 }
 
 /**

@@ -9,7 +9,7 @@ import { pauseInRealTime } from "./commit-file.js";
 import { IDENTITY_FILE } from "./directory.js";
 import type { Files, FileStats, OpenFile } from "./disk.js";
 import type { NeededFile } from "./needed-files.js";
-import { hasCode } from "./shortages.js";
+import { orNullOn } from "./shortages.js";
 
 const CHECK_MS = 500;
 /** `rm -r` may have got only as far as a temporary file when a call fails. */
@@ -170,10 +170,7 @@ export class FileWatch implements LossWatch {
   }
 
   #statsOf(path: string): Promise<FileStats | null> {
-    return this.files.stat(path).catch((error: unknown) => {
-      if (hasCode(error, "ENOENT", "ENOTDIR")) return null;
-      throw error;
-    });
+    return orNullOn(this.files.stat(path), "ENOENT", "ENOTDIR");
   }
 }
 

@@ -1,6 +1,6 @@
 import { join } from "node:path";
 import { FILE_MODE, type Files } from "./disk.js";
-import { hasCode, isOutOfSpace } from "./shortages.js";
+import { hasCode, isOutOfSpace, orNullOn } from "./shortages.js";
 
 const NAME = "rxraft.reserve";
 export const MAX_RESERVE_BYTES = 16 << 20;
@@ -24,10 +24,8 @@ export class Reserve {
 
   /** Takes over the file of an earlier run. */
   async open(files: Files): Promise<void> {
-    const handle = await files.open(this.#file, "r").catch((error: unknown) => {
-      if (!hasCode(error, "ENOENT")) throw error;
-    });
-    if (handle !== undefined) this.bytes = (await handle.stat().finally(() => handle.close())).size;
+    const handle = await orNullOn(files.open(this.#file, "r"), "ENOENT");
+    if (handle !== null) this.bytes = (await handle.stat().finally(() => handle.close())).size;
   }
 
   /** Stops early if the disk is full. */

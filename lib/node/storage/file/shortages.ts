@@ -94,6 +94,16 @@ export function isOutOfSpace(error: unknown): error is Error {
   );
 }
 
+/** Resolves with null if the call fails with one of these codes. */
+export async function orNullOn<T>(call: Promise<T>, ...codes: string[]): Promise<T | null> {
+  try {
+    return await call;
+  } catch (error) {
+    if (hasCode(error, ...codes)) return null;
+    throw error;
+  }
+}
+
 export function hasCode(error: unknown, ...codes: string[]): boolean {
   return codes.includes((error as NodeJS.ErrnoException | null)?.code ?? "");
 }

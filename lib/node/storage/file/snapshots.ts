@@ -14,7 +14,7 @@ import type { SnapshotMeta } from "../../../core/messages.js";
 import { damage } from "./damage.js";
 import { doAll, syncDirectory } from "./directory.js";
 import { FILE_MODE, type Files, type OpenFile, POOL, syncHandle } from "./disk.js";
-import { hasCode, isOutOfSpace } from "./shortages.js";
+import { hasCode, isOutOfSpace, orNullOn } from "./shortages.js";
 
 /**
  * A snapshot is one file. A new snapshot is written to a temporary file and synced, then renamed over the old one.
@@ -131,13 +131,8 @@ export async function openSnapshot(
   files = POOL,
   name = SNAPSHOT_FILE,
 ): Promise<SnapshotReader | null> {
-  let handle: OpenFile;
-  try {
-    handle = await files.open(join(directory, name), "r");
-  } catch (error) {
-    if ((error as NodeJS.ErrnoException).code === "ENOENT") return null;
-    throw error;
-  }
+  const handle = await orNullOn(files.open(join(directory, name), "r"), "ENOENT");
+  if (handle === null) return null;
   try {
     return new SnapshotReader(handle, await readMeta(handle));
   } catch (error) {
