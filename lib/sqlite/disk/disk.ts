@@ -9,7 +9,7 @@ import { pause } from "../../base/waits.js";
 import type { LogId } from "../../core/entry.js";
 import { describeBytes } from "../../events/words.js";
 import type { OwnDisk } from "../../node/engine/databases/own-database.js";
-import { syncHandle } from "../../node/storage/file/disk.js";
+import { syncHandle, withFile } from "../../node/storage/file/disk.js";
 import { findDamage } from "../file/damage.js";
 import { type Database, isOutOfRoom, reasonOf } from "../base/driver.js";
 import { connect, syncDirectory } from "../file/file.js";
@@ -247,8 +247,7 @@ export class DatabaseDisk implements OwnDisk {
     }
     if (!complete(draft))
       throw new StorageError("shrink", "SQLite would change the schema, so the file stays as it is");
-    const handle = await open(draft, "r+");
-    await syncHandle(handle).finally(() => handle.close());
+    await withFile(open(draft, "r+"), syncHandle);
     signal.throwIfAborted();
   }
 

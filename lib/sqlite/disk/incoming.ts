@@ -5,7 +5,7 @@ import { CHECKPOINT_HEADER } from "../../base/checkpoint.js";
 import { ByteReader } from "../../base/chunks.js";
 import { OutdatedError, StorageError } from "../../base/errors.js";
 import { fieldsOf } from "../../base/fields.js";
-import { syncHandle } from "../../node/storage/file/disk.js";
+import { syncHandle, withFile } from "../../node/storage/file/disk.js";
 import { passPages } from "../../store/sessions/keys/key-codec.js";
 import type { TableView } from "../../store/sessions/session-table.js";
 import { decodeUpToPages, hasPages } from "../../store/sessions/table-codec.js";
@@ -115,8 +115,7 @@ function withoutEnd(chunks: readonly Uint8Array[], endBytes: number): Uint8Array
 }
 
 async function writeDurably(path: string, chunks: AsyncIterable<Uint8Array>, signal: AbortSignal): Promise<void> {
-  const handle = await open(path, "r+");
-  try {
+  await withFile(open(path, "r+"), async (handle) => {
     let unsynced = 0;
     for await (const chunk of chunks) {
       signal.throwIfAborted();
@@ -127,8 +126,6 @@ async function writeDurably(path: string, chunks: AsyncIterable<Uint8Array>, sig
       await syncHandle(handle, "datasync");
     }
     await syncHandle(handle);
-  } finally {
-    await handle.close();
-  }
+  });
   signal.throwIfAborted();
 }

@@ -9,8 +9,8 @@ import type { StorageIdentity } from "../../../base/ports.js";
 import type { Incarnation } from "../../../core/entry.js";
 import type { Move } from "../../../core/move.js";
 import { damage } from "./damage.js";
-import { DIRECTORY_MODE, FILE_MODE, type Files, POOL, syncHandle } from "./disk.js";
-import { hasCode, orNullOn } from "./shortages.js";
+import { DIRECTORY_MODE, FILE_MODE, type Files, POOL, syncHandle, withFile } from "./disk.js";
+import { orNullOn } from "./shortages.js";
 
 const HELD = "lock-";
 const STARTING = "starting-";
@@ -392,28 +392,18 @@ async function makeOneDirectory(directory: string, files: Files): Promise<boolea
 export async function syncDirectory(directory: string, files = POOL): Promise<void> {
   // On Windows, a directory can't be synced and doesn't need to be.
   if (process.platform === "win32") return;
-  const handle = await files.open(directory, "r");
-  try {
-    await syncHandle(handle);
-  } catch (error) {
-    // Some file systems, such as the shared folders of virtual machines, have no such call. That is no failure of the disk.
-    if (!hasCode(error, "EINVAL", "ENOTSUP")) throw error;
-  } finally {
-    await handle.close();
-  }
+  // Some file systems, such as the shared folders of virtual machines, have no such call. That is no failure of the disk.
+  await withFile(files.open(directory, "r"), (handle) => orNullOn(syncHandle(handle), "EINVAL", "ENOTSUP"));
 }
 
 /** Replaces a file. After a crash, the file has either the old content or the new content. */
 export async function replaceFile(file: string, content: string, files: Files): Promise<void> {
   const temporary = `${file}.tmp`;
   try {
-    const handle = await files.open(temporary, "w", FILE_MODE);
-    try {
+    await withFile(files.open(temporary, "w", FILE_MODE), async (handle) => {
       await handle.writeFile(content);
       await syncHandle(handle);
-    } finally {
-      await handle.close();
-    }
+    });
     await files.rename(temporary, file);
   } catch (error) {
     await files.rm(temporary, { force: true });

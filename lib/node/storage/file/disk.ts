@@ -42,6 +42,16 @@ export interface OpenFile {
  */
 export const POOL: Files = promises;
 
+/** Closes the file when `use` has ended. */
+export async function withFile<T>(opening: Promise<OpenFile>, use: (handle: OpenFile) => Promise<T>): Promise<T> {
+  const handle = await opening;
+  try {
+    return await use(handle);
+  } finally {
+    await handle.close();
+  }
+}
+
 /** The permission model of Node.js forbids every `fsync`, but doesn't cover the threads that `--allow-worker` permits. */
 export function mustSyncInThread(): boolean {
   return (process as Partial<typeof process>).permission?.has("worker") === true;

@@ -4,7 +4,7 @@ import { RaftError } from "../../../base/errors.js";
 import type { Incarnation } from "../../../core/entry.js";
 import type { SnapshotMeta } from "../../../core/messages.js";
 import { IDENTITY_FILE, readIdentity } from "./directory.js";
-import type { Files, OpenFile } from "./disk.js";
+import { type Files, type OpenFile, withFile } from "./disk.js";
 import { type Segment, segmentName } from "./segment.js";
 import { openSnapshot, SNAPSHOT_FILE } from "./snapshots.js";
 
@@ -63,8 +63,7 @@ export function neededFullSegment(number: number, length: number, written?: Segm
     name,
     async hasOwnContent(directory, size, files) {
       if (written === undefined) return size === length;
-      const handle = await files.open(join(directory, name), "r");
-      return await written.isLastWriteIn(handle).finally(() => handle.close());
+      return await withFile(files.open(join(directory, name), "r"), (handle) => written.isLastWriteIn(handle));
     },
   };
 }

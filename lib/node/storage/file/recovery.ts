@@ -8,7 +8,7 @@ import type { LogSummary } from "../log-summary.js";
 import { COMMIT_FILE } from "./commit-file.js";
 import { damage, START_EMPTY } from "./damage.js";
 import { checkIdentity, createIdentity, IDENTITY_FILE, readIdentity, readMove, syncDirectory } from "./directory.js";
-import type { Disk, Files } from "./disk.js";
+import { type Disk, type Files, withFile } from "./disk.js";
 import { LogReader } from "./log-reader.js";
 import { type LogState, SECTOR_BYTES } from "./log-record.js";
 import { openLog } from "./log-scan.js";
@@ -175,8 +175,7 @@ async function snapshotMeta(directory: string, files: Files): Promise<SnapshotMe
 async function refuseForeignCommitFile(directory: string, files: Files): Promise<void> {
   if (!(await files.readdir(directory)).includes(COMMIT_FILE)) return;
   const file = join(directory, COMMIT_FILE);
-  const handle = await files.open(file, "r");
-  const { size } = await handle.stat().finally(() => handle.close());
+  const { size } = await withFile(files.open(file, "r"), (handle) => handle.stat());
   if (size === 0 || size === SECTOR_BYTES) return;
   throw new StorageError(
     "open",

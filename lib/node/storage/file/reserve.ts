@@ -1,5 +1,5 @@
 import { join } from "node:path";
-import { FILE_MODE, type Files } from "./disk.js";
+import { FILE_MODE, type Files, withFile } from "./disk.js";
 import { hasCode, isOutOfSpace, orNullOn } from "./shortages.js";
 
 const NAME = "rxraft.reserve";
@@ -32,13 +32,10 @@ export class Reserve {
   growTo(bytes: number): Promise<void> {
     return this.#inTurn(async () => {
       if (this.bytes >= bytes) return;
-      const handle = await this.files.open(this.#file, "a", FILE_MODE);
-      try {
+      await withFile(this.files.open(this.#file, "a", FILE_MODE), async (handle) => {
         const zeros = new Uint8Array(PIECE_BYTES);
         for (; this.bytes < bytes; this.bytes += PIECE_BYTES) await handle.writeFile(zeros);
-      } finally {
-        await handle.close();
-      }
+      });
     }).catch((error: unknown) => {
       if (!isOutOfSpace(error) && !hasCode(error, "EMFILE", "ENFILE", "ENOENT")) throw error;
     });

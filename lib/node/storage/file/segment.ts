@@ -5,7 +5,7 @@ import { crc32 } from "node:zlib";
 import { OutdatedError } from "../../../base/errors.js";
 import { damage } from "./damage.js";
 import { syncDirectory } from "./directory.js";
-import { FILE_MODE, type Files, type OpenFile } from "./disk.js";
+import { FILE_MODE, type Files, type OpenFile, withFile } from "./disk.js";
 import { SECTOR_BYTES } from "./log-record.js";
 
 const MAGIC = 0x73627872;
@@ -100,8 +100,7 @@ export class Segment implements SegmentHeader {
       // for one piece at most. This makes a series of 16 kB appends 20 % faster. Long records would rather wait for
       // the file, so theirs is written in fewer calls.
       const flags = constants.O_WRONLY | constants.O_CREAT | constants.O_TRUNC | DSYNC;
-      const handle = await files.open(temporary, flags, FILE_MODE);
-      try {
+      await withFile(files.open(temporary, flags, FILE_MODE), async (handle) => {
         const piece = new Uint8Array(length > USUAL_SEGMENT_BYTES ? LARGE_PIECE_BYTES : SMALL_PIECE_BYTES);
         piece.set(encodeHeader(header));
         for (let left = length; left > 0; left -= piece.length) {
@@ -109,9 +108,7 @@ export class Segment implements SegmentHeader {
           piece.fill(0, 0, HEADER_BYTES);
         }
         await handle.sync();
-      } finally {
-        await handle.close();
-      }
+      });
       await files.rename(temporary, file);
     } catch (error) {
       await files.rm(temporary, { force: true }).catch(() => undefined); // recovery removes any leftover
@@ -181,8 +178,7 @@ export async function readSegment(
   files: Files,
 ): Promise<{ readonly header: SegmentHeader; readonly bytes: Uint8Array }> {
   const file = join(directory, segmentName(number));
-  const handle = await files.open(file, "r");
-  try {
+  return await withFile(files.open(file, "r"), async (handle) => {
     const { size } = await handle.stat();
     const first = new Uint8Array(SECTOR_BYTES);
     await handle.read(first, 0, SECTOR_BYTES, 0);
@@ -190,9 +186,7 @@ export async function readSegment(
     if (header.number !== number) throw damage("log", null, `${file} contains segment ${header.number} instead`);
     if (header.length !== size) throw damage("log", null, `${file} has ${size} bytes instead of ${header.length}`);
     return { header, bytes: await readPart(handle, 0, size) };
-  } finally {
-    await handle.close();
-  }
+  });
 }
 
 /** Reads a byte range. Bytes past the end of the file are returned as zeros, so the caller's checksum test fails. */
