@@ -141,10 +141,7 @@ export class FileStorage implements Storage {
   readonly peersSlot: NonNullable<Storage["peersSlot"]> = {
     readPeers: () => readPeers(this.#directory, this.#disk.thread("log")),
     savePeers: (addresses) =>
-      this.#inTurn(() => {
-        this.#store("savePeers");
-        return writePeers(this.#directory, addresses, this.#disk.thread("log"));
-      }),
+      this.#whileOpen("savePeers", () => writePeers(this.#directory, addresses, this.#disk.thread("log"))),
   };
 
   constructor(options: FileStorageOptions) {
@@ -160,11 +157,7 @@ export class FileStorage implements Storage {
       this.#directory,
       this.#disk,
       this.#snapshotReaders,
-      (step) =>
-        this.#inTurn(() => {
-          this.#store("saveSnapshot");
-          return step();
-        }),
+      (step) => this.#whileOpen("saveSnapshot", step),
       (storage) => storage.saveSnapshot === FileStorage.prototype.saveSnapshot,
     );
   }
@@ -362,9 +355,15 @@ export class FileStorage implements Storage {
       return "keep";
     });
     if (!isCheckpoint) return;
-    await this.#inTurn(async () => {
-      this.#store("saveSnapshot");
-      await forSnapshot(allowCheckpoints(this.#directory, this.#disk.thread("background")));
+    await this.#whileOpen("saveSnapshot", () =>
+      forSnapshot(allowCheckpoints(this.#directory, this.#disk.thread("background"))),
+    );
+  }
+
+  #whileOpen(operation: string, step: () => Promise<void>): Promise<void> {
+    return this.#inTurn(() => {
+      this.#store(operation); // throws if the storage has closed or failed meanwhile
+      return step();
     });
   }
 
