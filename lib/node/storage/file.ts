@@ -4,6 +4,7 @@ import { refuseUnknownOptions } from "../../base/check.js";
 import { watchForCheckpoint } from "../../base/checkpoint.js";
 import { ConfigError, messageOf, RaftError, StorageError, StorageFullError } from "../../base/errors.js";
 import {
+  type ExportedSnapshot,
   type IdentifiedState,
   type LossWatch,
   migrationOf,
@@ -254,9 +255,7 @@ export class FileStorage implements Storage {
     }
   }
 
-  async readSnapshot(
-    offset = 0,
-  ): Promise<{ readonly meta: SnapshotMeta; readonly chunks: AsyncIterable<Uint8Array> } | null> {
+  async readSnapshot(offset = 0): Promise<ExportedSnapshot | null> {
     this.#store("readSnapshot");
     return await this.#inTurn(() =>
       this.#snapshotReaders.open(this.#directory, offset, this.#disk.thread("background")),

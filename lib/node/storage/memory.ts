@@ -1,7 +1,7 @@
 import { refuseWithout } from "../../base/check.js";
 import { concatBytes } from "../../base/chunks.js";
 import { CorruptLogError, StorageError } from "../../base/errors.js";
-import type { IdentifiedState, Storage, StorageIdentity } from "../../base/ports.js";
+import type { ExportedSnapshot, IdentifiedState, Storage, StorageIdentity } from "../../base/ports.js";
 import { storedCommit } from "../../base/stored-commit.js";
 import { type Entry, entryBytes, type LogId, type LogIndex } from "../../core/entry.js";
 import type { SnapshotMeta } from "../../core/messages.js";
@@ -100,9 +100,7 @@ export class MemoryStorage implements Storage {
     return this.disk.image.snapshot?.meta ?? snapshot.meta;
   }
 
-  async readSnapshot(
-    offset = 0,
-  ): Promise<{ readonly meta: SnapshotMeta; readonly chunks: AsyncIterable<Uint8Array> } | null> {
+  async readSnapshot(offset = 0): Promise<ExportedSnapshot | null> {
     const refusal = this.#refusal<null>("readSnapshot");
     if (refusal !== null) return refusal;
     const { snapshot, isSnapshotCorrupt } = this.disk.image;
