@@ -345,9 +345,9 @@ export async function readMove(directory: string, files: Files): Promise<Move | 
   );
 }
 
-export function writeMove(directory: string, move: Move, files = POOL): Promise<void> {
+export function writeMove(directory: string, move: Move): Promise<void> {
   const content = { move, checksum: crc32(JSON.stringify(move)) };
-  return replaceFile(join(directory, MOVE_FILE), `${JSON.stringify(content, null, 2)}\n`, files);
+  return replaceFile(join(directory, MOVE_FILE), `${JSON.stringify(content, null, 2)}\n`, POOL);
 }
 
 /** Returns null if the file is missing. */

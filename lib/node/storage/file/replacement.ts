@@ -36,17 +36,16 @@ export async function prepareReplacement(
   directory: string,
   term: Term,
   write: (folder: string) => Promise<void>,
-  files = POOL,
 ): Promise<void> {
   await write(join(directory, INCOMPLETE));
-  await files.rename(join(directory, INCOMPLETE), join(directory, `recovery-${term}.ready`));
-  await syncDirectory(directory, files);
+  await POOL.rename(join(directory, INCOMPLETE), join(directory, `recovery-${term}.ready`));
+  await syncDirectory(directory);
 }
 
 /** Undoes `prepareReplacement`, however far it has come. */
-export async function discardReplacement(directory: string, term: Term, files = POOL): Promise<void> {
+export async function discardReplacement(directory: string, term: Term): Promise<void> {
   for (const name of [INCOMPLETE, `recovery-${term}.ready`])
-    await files.rm(join(directory, name), { recursive: true, force: true });
+    await POOL.rm(join(directory, name), { recursive: true, force: true });
 }
 
 /** The folder that keeps the old data. It is a complete data directory. */
