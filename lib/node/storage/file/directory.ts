@@ -5,6 +5,7 @@ import { dirname, join } from "node:path";
 import { crc32 } from "node:zlib";
 import { STOP_BEFORE_RELOAD } from "../../../base/development-advice.js";
 import { OutdatedError, StorageError } from "../../../base/errors.js";
+import { fieldsOf } from "../../../base/fields.js";
 import type { StorageIdentity } from "../../../base/ports.js";
 import type { Incarnation } from "../../../core/entry.js";
 import type { Move } from "../../../core/move.js";
@@ -316,12 +317,9 @@ function checksumOf({ clusterId, nodeId, incarnation }: StoredIdentity, formatVe
   return crc32(`${formatVersion}\n${clusterId}\n${nodeId}\n${incarnation}`);
 }
 
-export function parse(
-  text: string,
-): Partial<Record<"formatVersion" | "checksum" | "move" | "peers" | keyof StoredIdentity, unknown>> {
+export function parse(text: string): Readonly<Record<string, unknown>> {
   try {
-    const value: unknown = JSON.parse(text);
-    return typeof value === "object" && value !== null ? value : {};
+    return fieldsOf(JSON.parse(text));
   } catch {
     return {};
   }
