@@ -79,7 +79,7 @@ export class MemoryDisk {
    */
   crash(options: { readonly survivingWrites?: number } = {}): void {
     const survivors = this.#unsynced.slice(0, options.survivingWrites ?? 0);
-    this.#release();
+    this.detach();
     for (const { operation } of survivors) this.image.apply(operation);
   }
 
@@ -136,7 +136,12 @@ export class MemoryDisk {
 
   /** Closes the disk. Unsynced operations are lost. */
   detach(): void {
-    this.#release();
+    this.#epoch++;
+    this.#holder = null;
+    this.#unsynced = [];
+    this.#isSyncing = false;
+    this.#isHeld = false;
+    this.#poison = null;
   }
 
   get failure(): StorageError | null {
@@ -189,7 +194,7 @@ export class MemoryDisk {
     for (let i = 0; i < group.length; i++) {
       const { operation, resolve, commit } = group[i] as Unsynced;
       try {
-        if (this.#limitBytes !== null) this.#checkSpace(operation);
+        this.#checkSpace(operation);
         this.image.apply(operation);
       } catch (error) {
         this.#unsynced.unshift(...group.slice(i));
@@ -218,15 +223,6 @@ export class MemoryDisk {
   #fail(error: StorageError): void {
     this.#poison = error;
     for (const { reject } of this.#unsynced) reject(error);
-  }
-
-  #release(): void {
-    this.#epoch++;
-    this.#holder = null;
-    this.#unsynced = [];
-    this.#isSyncing = false;
-    this.#isHeld = false;
-    this.#poison = null;
   }
 }
 

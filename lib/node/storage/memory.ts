@@ -72,11 +72,20 @@ export class MemoryStorage implements Storage {
       this.disk.saveCommit(storedCommit(last, isFinal, note, applied));
   }
 
-  read(from: LogIndex, to: LogIndex, maxBytes: number): Promise<Entry[]> {
+  async read(from: LogIndex, to: LogIndex, maxBytes: number): Promise<Entry[]> {
     const refusal = this.#refusal<Entry[]>("read");
     if (refusal !== null) return refusal;
-    // The promise turns an exception of `#readNow` into a rejection.
-    return new Promise((resolve) => resolve(this.#readNow(from, to, maxBytes)));
+    const entries: Entry[] = [];
+    let bytes = 0;
+    for (let index = from; index <= to; index++) {
+      const entry = this.#entryAt(index);
+      if (entry === null) break;
+      bytes += entryBytes(entry);
+      if (entries.length > 0 && bytes > maxBytes) break;
+      entries.push(entry);
+    }
+    if (entries.length === 0) throw new StorageError("read", `entry ${from} is not in the log`);
+    return entries;
   }
 
   compact(through: LogIndex): Promise<void> {
@@ -148,20 +157,6 @@ export class MemoryStorage implements Storage {
       if (image.identity[key] === identity[key]) continue;
       throw new StorageError("open", `the disk belongs to ${key} ${image.identity[key]}, not ${identity[key]}`);
     }
-  }
-
-  #readNow(from: LogIndex, to: LogIndex, maxBytes: number): Entry[] {
-    const entries: Entry[] = [];
-    let bytes = 0;
-    for (let index = from; index <= to; index++) {
-      const entry = this.#entryAt(index);
-      if (entry === null) break;
-      bytes += entryBytes(entry);
-      if (entries.length > 0 && bytes > maxBytes) break;
-      entries.push(entry);
-    }
-    if (entries.length === 0) throw new StorageError("read", `entry ${from} is not in the log`);
-    return entries;
   }
 
   /** Returns the entry at `index`, or null if there is none. Takes unsynced operations into account. */
