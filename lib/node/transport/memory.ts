@@ -317,20 +317,17 @@ export class MemoryTransport implements Transport {
     return this.#identity;
   }
 
-  start(identity: TransportIdentity): Promise<void> {
+  async start(identity: TransportIdentity): Promise<void> {
     if (this.#identity !== null)
-      return Promise.reject(
-        new TransportError(`this transport was started before, as node ${this.#identity.nodeId}; make a new one`),
-      );
-    if (this.#isStopped) return Promise.reject(new TransportError("this transport was stopped; make a new one"));
+      throw new TransportError(`this transport was started before, as node ${this.#identity.nodeId}; make a new one`);
+    if (this.#isStopped) throw new TransportError("this transport was stopped; make a new one");
     this.#identity = identity;
     try {
       this.network.join(this);
     } catch (error) {
       this.#identity = null;
-      return Promise.reject(error instanceof Error ? error : new Error(String(error)));
+      throw error;
     }
-    return Promise.resolve();
   }
 
   setPeers(addresses: ReadonlyMap<NodeId, string>): void {
