@@ -6,6 +6,7 @@ import {
   hasPrototypeRules,
   TIME_FORMAT,
 } from "../../base/formats.js";
+import { orNull } from "../../base/shapes.js";
 import { isOptionalCount, isSecret } from "../coordination/fields.js";
 import { isPipeCommand, type PipeCommand } from "../coordination/pipes/commands.js";
 import { isScheduleStep, type ScheduleCommand, type ScheduleProgress } from "../coordination/schedule-table.js";
@@ -185,7 +186,7 @@ export function isSessionCommand(value: unknown): value is LoggedCommand<unknown
     case "fire":
       return isListOfPairs(command["silent"] ?? []) && isFireCommand(command);
     case "stay":
-      return command["format"] === TIME_FORMAT && isListOfPairs(command["sessions"], isSecretOrNull);
+      return command["format"] === TIME_FORMAT && isListOfPairs(command["sessions"], orNull(isSecret));
     case "pipe":
       return isPipeCommand(command);
     default:
@@ -234,10 +235,6 @@ function isListOfPairs(value: unknown, isSecond: (value: unknown) => boolean = i
   const isPair = (pair: unknown): boolean =>
     Array.isArray(pair) && pair.length === 2 && isCount(pair[0]) && isSecond(pair[1]);
   return Array.isArray(value) && value.every(isPair);
-}
-
-function isSecretOrNull(value: unknown): boolean {
-  return value === null || isSecret(value);
 }
 
 function isTime(value: unknown): value is number {
