@@ -44,11 +44,6 @@ export class Sample {
     this.place = { value: page.data, ignored };
   }
 
-  /** The work so far, in the units of `Digest`. */
-  get work(): number {
-    return this.hash.work;
-  }
-
   /** The digest of the page's data alone, once `digest` has ended. */
   get ofData(): string {
     return this.hash.text;
@@ -132,15 +127,9 @@ interface Part {
 
 function added(part: Part | null, position: number, child: Child, { high, low }: Digest): Part {
   if (part === null) return { high, low, first: position, firstChild: child, last: position };
-  const first = position < part.first ? { first: position, firstChild: child } : part;
+  const { first, firstChild } = position < part.first ? { first: position, firstChild: child } : part;
   const last = Math.max(part.last, position);
-  return {
-    high: (part.high + high) | 0,
-    low: (part.low + low) | 0,
-    first: first.first,
-    firstChild: first.firstChild,
-    last,
-  };
+  return { high: (part.high + high) | 0, low: (part.low + low) | 0, first, firstChild, last };
 }
 
 /** The state machine may change its data in place, so its page is copied. */
