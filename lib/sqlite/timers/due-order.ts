@@ -1,3 +1,5 @@
+import { binarySearch } from "../../core/binary-search.js";
+
 /** Bounds the numbers that an insertion or a removal moves. */
 const BLOCK_LENGTH = 512;
 
@@ -25,7 +27,7 @@ export class DueOrder {
   add(time: number, rowid: number): void {
     const number = this.blockFor(time, Infinity);
     const block = (this.blocks[number] ??= new Block());
-    const at = countWhile(block.length, (each) => block.timeAt(each) <= time);
+    const at = binarySearch(0, block.length, (each) => block.timeAt(each) > time);
     block.insert(at, time, rowid);
     if (block.length < BLOCK_LENGTH) return;
     // Most timers are set to `now` plus a constant, and so come last. They leave full blocks behind.
@@ -47,11 +49,11 @@ export class DueOrder {
 
   /** The last block that doesn't begin after this timer, or else the first block. */
   private blockFor(time: number, rowid: number): number {
-    const count = countWhile(this.blocks.length, (number) => {
+    const firstLater = binarySearch(0, this.blocks.length, (number) => {
       const block = this.blocks[number] as Block;
-      return block.timeAt(0) < time || (block.timeAt(0) === time && block.rowidAt(0) <= rowid);
+      return block.timeAt(0) > time || (block.timeAt(0) === time && block.rowidAt(0) > rowid);
     });
-    return Math.max(0, count - 1);
+    return Math.max(0, firstLater - 1);
   }
 
   /** Otherwise, after most timers have been cancelled, each of the others could have a block of its own. */
@@ -101,15 +103,4 @@ class Block {
     other.length = start;
     return this;
   }
-}
-
-/** Counts the positions below `length` that pass, by binary search. They must come before all others. */
-function countWhile(length: number, passes: (at: number) => boolean): number {
-  let [low, high] = [0, length];
-  while (low < high) {
-    const middle = (low + high) >>> 1;
-    if (passes(middle)) low = middle + 1;
-    else high = middle;
-  }
-  return low;
 }
