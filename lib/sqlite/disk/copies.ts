@@ -41,12 +41,10 @@ export class OpenCopies {
     }
   }
 
-  read(id: number, offset: number): AsyncIterable<Uint8Array> {
-    return this.copyOf(id).read(offset);
-  }
-
-  renew(id: number): void {
-    this.copyOf(id).renew();
+  get(id: number): Copy {
+    const copy = this.copies.get(id);
+    if (copy === undefined) throw closed();
+    return copy;
   }
 
   end(id: number): void {
@@ -56,12 +54,6 @@ export class OpenCopies {
 
   giveUp(which: "frozen" | "all", reason: Error = closed()): void {
     for (const copy of this.copies.values()) if (which === "all" || copy.isFrozen) copy.end(reason);
-  }
-
-  private copyOf(id: number): Copy {
-    const copy = this.copies.get(id);
-    if (copy === undefined) throw closed();
-    return copy;
   }
 
   private thawIfUnused(reason: unknown): void {

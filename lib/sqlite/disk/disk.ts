@@ -124,11 +124,11 @@ export class DatabaseDisk implements OwnDisk {
   }
 
   readCopy(id: number, offset: number): AsyncIterable<Uint8Array> {
-    return this.copies.read(id, offset);
+    return this.copies.get(id).read(offset);
   }
 
   renewCopy(id: number): void {
-    this.copies.renew(id);
+    this.copies.get(id).renew();
   }
 
   endCopy(id: number): void {
