@@ -1,6 +1,6 @@
 import type BetterSqlite3 from "better-sqlite3";
 import { messageOf, StorageError, StorageFullError } from "../../base/errors.js";
-import { isOutOfSpace } from "../../node/storage/file/shortages.js";
+import { hasCode, isOutOfSpace } from "../../node/storage/file/shortages.js";
 
 export type Database = BetterSqlite3.Database;
 
@@ -50,19 +50,15 @@ function loaderOfDriver(): NodeJS.Require {
       return load;
     } catch (error) {
       searched.add(paths.dirname(paths.resolve(from)));
-      if (cause === undefined || isNotFound(cause)) cause = error;
+      if (cause === undefined || hasCode(cause, "MODULE_NOT_FOUND")) cause = error;
     }
   }
-  if (!isNotFound(cause)) throw unusable(`the search for it has failed: ${messageOf(cause)}`, cause);
+  if (!hasCode(cause, "MODULE_NOT_FOUND")) throw unusable(`the search for it has failed: ${messageOf(cause)}`, cause);
   const bundled = `If it is installed, a build such as the standalone output of Next.js has left it out; add \`import "${NAME}"\` to your program`;
   throw unusable(
     `it is in no node_modules at or above ${[...searched].join(" or ")}; ${howToInstall()}. ${bundled}`,
     cause,
   );
-}
-
-function isNotFound(error: unknown): boolean {
-  return (error as NodeJS.ErrnoException).code === "MODULE_NOT_FOUND";
 }
 
 function howToInstall(): string {
