@@ -3,27 +3,18 @@ import { START_AFRESH } from "../base/development-advice.js";
 import { limitsOf } from "../base/limits.js";
 import type { LogIndex } from "../core/entry.js";
 import { hasMinFormat } from "../core/versions.js";
-import type { Host } from "../store/kind.js";
 import type { Divergence } from "./applying/apply.js";
-import type { MemberProgram } from "./base/program.js";
 import type { LoggedMigration } from "./file/own-tables.js";
-import type { SqliteMachine } from "./machine.js";
 import { delayOfChangeover, obstacleToChangeover } from "./migrations/changeover.js";
 import { isSame } from "./migrations/checks/edited-list.js";
-import { refusalOf } from "./migrations/migrator.js";
+import { type MemberParts, refusalOf } from "./migrations/migrator.js";
 
 const COMPARE_MS = 60_000;
-
-interface ReportParts {
-  readonly host: Host;
-  readonly machine: SqliteMachine;
-  readonly program: MemberProgram;
-}
 
 /** Turns what happens to a member's database into events, problems and warnings. */
 export class MemberReports {
   constructor(
-    private readonly parts: ReportParts,
+    private readonly parts: MemberParts,
     private readonly lifetime: Subscription,
   ) {
     const { host, machine } = parts;

@@ -21,10 +21,13 @@ const ROOM_POLL_MS = 1_000;
 /** Within `all`, a running member has connected to a new one, and has told its version of SQLite. */
 const VERSIONS_MS = { all: 2_500, poll: 50 };
 
-interface MigratorParts {
+export interface MemberParts {
   readonly host: Host;
   readonly machine: SqliteMachine;
   readonly program: MemberProgram;
+}
+
+interface MigratorParts extends MemberParts {
   readonly lifetime: Subscription;
   readonly rounds: Rounds;
   /** @throws if this member must log nothing. */
