@@ -122,16 +122,10 @@ export class EffectsMachine implements InnerMachine {
 
   /** Makes all that belongs to one connection, such as its statements and what is known of its root pages. */
   private placeOf(connected: Connected): ApplyContext & Connected {
-    const { program, access, slow, bugs, tracker, journal, onDiverged, timers, warn } = this.parts;
+    const { program, timers, warn } = this.parts;
     const { db } = connected.file;
     return {
-      program,
-      access,
-      slow,
-      bugs,
-      tracker,
-      journal,
-      onDiverged,
+      ...this.parts,
       transaction: this.transaction,
       sql: ownSql(db),
       runner: new StatementRunner(db, connected.calendar),
