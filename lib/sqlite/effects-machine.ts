@@ -4,7 +4,7 @@ import type { LogIndex } from "../core/entry.js";
 import { invariant } from "../core/invariant.js";
 import { withLongStacks } from "../store/bug-warnings.js";
 import type { StoreEntry } from "../store/reducer/replicated-machine.js";
-import type { BatchReport, Connected, InnerMachine } from "./applying/inner-machine.js";
+import type { BatchInput, BatchReport, Connected, InnerMachine } from "./applying/inner-machine.js";
 import { definitionsOf, inexactCallIn, refusedTimesIn } from "./text/schema.js";
 import { ownSql } from "./base/sql-tag.js";
 import { migrationSkipped, timerWaits, type Warning } from "./base/warnings.js";
@@ -74,16 +74,11 @@ export class EffectsMachine implements InnerMachine {
     }
   }
 
-  apply(
-    batch: readonly StoreEntry<unknown>[],
-    mark: string,
-    changedAt: LogIndex,
-    wills: Set<LogIndex> | null,
-  ): BatchReport {
-    const { index: first } = batch[0] as StoreEntry<unknown>;
-    const { index, command } = batch.at(-1) as StoreEntry<unknown>;
+  apply(input: BatchInput): BatchReport {
+    const { index: first } = input.batch[0] as StoreEntry<unknown>;
+    const { index, command } = input.batch.at(-1) as StoreEntry<unknown>;
     invariant(first > this.appliedIndex, () => `entry ${first} would be applied after entry ${this.appliedIndex}`);
-    const outcomes = applyEffects(this.place, batch, mark, changedAt, wills);
+    const outcomes = applyEffects(this.place, input);
     this.appliedIndex = index;
     const kind = isEffectEntry(command) ? command.kind : null;
     return {

@@ -241,7 +241,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
     const { outcomes, changesOnlyRows, hasLoggedMigration } = this.withRoom(() => {
       if (pipe !== undefined && !this.journaling.hasTable) this.createJournal(index);
       if (!this.logsEffects && isKind("changeover", command)) return this.changeOver(index, mark);
-      return this.inner().apply(batch, mark, changedAt ?? this.current.value.index, wills);
+      return this.inner().apply({ batch, mark, changedAt: changedAt ?? this.current.value.index, wills });
     });
     this.tracker.noteApplied(batch);
     this.transitions.latest =

@@ -25,6 +25,7 @@ import {
   type Write,
   type WriteOutcome,
 } from "../entries/effects.js";
+import type { BatchInput } from "./inner-machine.js";
 import type { OpenTransaction } from "./open-transaction.js";
 import { changesOf, failureOf, OF_THE_DATA } from "../statements/recording.js";
 import type { RowTracker } from "../queries/row-tracker.js";
@@ -71,13 +72,7 @@ export function loggedOutcomeOf(command: unknown): Reduced {
 }
 
 /** See `InnerMachine.apply`. A migration must come in a batch of its own. */
-export function applyEffects(
-  place: ApplyContext,
-  batch: readonly StoreEntry<unknown>[],
-  mark: string,
-  changedAt: LogIndex,
-  wills: Set<LogIndex> | null,
-): Reduced[] {
+export function applyEffects(place: ApplyContext, { batch, mark, changedAt, wills }: BatchInput): Reduced[] {
   const { runner, tables, timers, transaction } = place;
   const schema = tables.version;
   const differences = new Map<LogIndex, Divergence>();

@@ -12,19 +12,19 @@ import type { VersionWatch } from "../file/version-watch.js";
 export interface InnerMachine {
   /** Goes on with a new connection to the same rows. */
   connect(connected: Connected): void;
-  /**
-   * @param changedAt the latest entry that is not of a pipe.
-   * @param wills gets the index of each entry that fires a will.
-   */
-  apply(
-    batch: readonly StoreEntry<unknown>[],
-    mark: string,
-    changedAt: LogIndex,
-    wills: Set<LogIndex> | null,
-  ): BatchReport;
+  apply(input: BatchInput): BatchReport;
   /** Runs a statement of a query. */
   read(run: () => Executed): Executed;
   statementOf(text: string): Statement;
+}
+
+export interface BatchInput {
+  readonly batch: readonly StoreEntry<unknown>[];
+  readonly mark: string;
+  /** The latest entry that is not of a pipe. */
+  readonly changedAt: LogIndex;
+  /** Gets the index of each entry that fires a will. */
+  readonly wills: Set<LogIndex> | null;
 }
 
 export interface BatchReport {

@@ -4,7 +4,7 @@ import { invariant } from "../../core/invariant.js";
 import type { Executed } from "../statements/execute.js";
 import { prepared } from "../statements/runner.js";
 import { isCall, isMigration, type Migration } from "../entries/calls.js";
-import type { BatchReport, Connected, InnerMachine } from "../applying/inner-machine.js";
+import type { BatchInput, BatchReport, Connected, InnerMachine } from "../applying/inner-machine.js";
 import type { OwnTables } from "../file/own-tables.js";
 import { applyCalls, type ApplyContext, applyMigration } from "./apply.js";
 import { Connection, type Rules } from "./connection.js";
@@ -43,7 +43,7 @@ export class LegacyMachine implements InnerMachine {
     this.context = { program, exceptions, bugs, connection, ...connected };
   }
 
-  apply(batch: readonly Committed<unknown>[], mark: string): BatchReport {
+  apply({ batch, mark }: BatchInput): BatchReport {
     const last = batch.at(-1) as Committed<unknown>;
     const { command } = last;
     const isNextMigration = isMigration(command) && command.migration === this.parts.version() + 1;
