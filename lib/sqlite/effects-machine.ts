@@ -1,5 +1,6 @@
 import type { Statement } from "better-sqlite3";
 import type { Clock } from "../base/ports.js";
+import type { WarningCode } from "../base/warning.js";
 import type { LogIndex } from "../core/entry.js";
 import { invariant } from "../core/invariant.js";
 import { withLongStacks } from "../store/bug-warnings.js";
@@ -7,7 +8,6 @@ import type { StoreEntry } from "../store/reducer/replicated-machine.js";
 import type { BatchInput, BatchReport, Connected, InnerMachine } from "./applying/inner-machine.js";
 import { definitionsOf, inexactCallIn, refusedTimesIn } from "./text/schema.js";
 import { ownSql } from "./base/sql-tag.js";
-import { migrationSkipped, timerWaits, type Warning } from "./base/warnings.js";
 import { type ApplyContext, applyEffects } from "./applying/apply.js";
 import { isEffectEntry } from "./entries/effects.js";
 import { OpenTransaction } from "./applying/open-transaction.js";
@@ -26,7 +26,7 @@ interface EffectsParts extends Pick<
   readonly onSchemaChecked: (stopsWrites: boolean) => void;
   /** Runs a use of the connection. */
   readonly reading: <T>(read: () => T) => T;
-  readonly warn: (...warning: Warning) => void;
+  readonly warn: (code: WarningCode, message: string) => void;
   readonly onCommitFailed: (error: unknown) => void;
 }
 
@@ -100,8 +100,7 @@ export class EffectsMachine implements InnerMachine {
     return this.parts.reading(() => rowids.map((rowid) => this.place.timers.byRowid(rowid)));
   }
 
-  warnOfSchema(isMigrating: boolean): void {
-    if (isMigrating) return;
+  warnOfSchema(): void {
     const { program, warn } = this.parts;
     const { file, tables } = this.place;
     for (const { type, name, sql } of definitionsOf(file.db)) {
@@ -112,7 +111,9 @@ export class EffectsMachine implements InnerMachine {
     if (refused !== undefined) warn("RXRAFT_SQL_HAZARD", refused.message);
     this.parts.onSchemaChecked(refused !== undefined);
     const [declared, { inherited }] = [program.migrations.length, tables];
-    if (declared < inherited && tables.migrations.length === 0) warn(...migrationSkipped(inherited, declared));
+    // An imported database has only the count of its migrations, which a person has given.
+    const message = `the database began with ${inherited} migrations, but the program has ${declared}, so its next one would never run; if --migrations of rxraft import was too high, fill the list up to ${inherited} with empty texts`;
+    if (declared < inherited && tables.migrations.length === 0) warn("RXRAFT_MIGRATION_SKIPPED", message);
   }
 
   /** Makes all that belongs to one connection, such as its statements and what is known of its root pages. */
@@ -124,7 +125,7 @@ export class EffectsMachine implements InnerMachine {
       transaction: this.transaction,
       sql: ownSql(db),
       runner: new StatementRunner(db, connected.calendar),
-      timers: new TimerRows(db, timers, program.transactions, (reason) => warn(...timerWaits(reason))),
+      timers: new TimerRows(db, timers, program.transactions, warn),
       ...connected,
     };
   }

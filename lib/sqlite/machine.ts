@@ -18,7 +18,7 @@ import { TransitionFeed } from "../store/transition-feed.js";
 import { idOf } from "../store/transitions.js";
 import { isDamage } from "./file/damage.js";
 import { DatabaseDisk } from "./disk/disk.js";
-import { codeOf, type Database, type Driver } from "./base/driver.js";
+import { codeOf, type Database, type Driver, reasonOf } from "./base/driver.js";
 import { Access } from "./statements/application-access.js";
 import { loggedOutcomeOf, type Divergence } from "./applying/apply.js";
 import { DatabaseJournal } from "./applying/pipe-journal.js";
@@ -42,7 +42,6 @@ import type { MemberProgram, Sql, SqliteState } from "./base/program.js";
 import { SlowStatements } from "./statements/slow-statements.js";
 import { isTransition, transitionOf } from "./entries/transitions.js";
 import { VersionWatch } from "./file/version-watch.js";
-import { commitFailed, timerWaits } from "./base/warnings.js";
 import { TableVersions } from "../store/queries/table-versions.js";
 
 /** Without a function, the answer is the `SqliteState`. */
@@ -426,7 +425,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
     const { program, clock } = this.parts;
     const timers = new TimerIndex();
     if (!new OwnTables(db).logsEffects) return timers;
-    const rows = new TimerRows(db, timers, program.transactions, (reason) => this.warnOnce(...timerWaits(reason)));
+    const rows = new TimerRows(db, timers, program.transactions, (code, message) => this.warnOnce(code, message));
     await rows.load(() => new Promise((resolve) => clock.yield(resolve)));
     return timers;
   }
@@ -503,8 +502,11 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
         timers: this.timers,
         reading: (read) => this.reading(read),
         warn: (code, message) => this.warnOnce(code, message),
-        onCommitFailed: (error) =>
-          error instanceof InvariantError ? this.broken.next(error) : this.warn(...commitFailed(error)),
+        onCommitFailed: (error) => {
+          if (error instanceof InvariantError) return this.broken.next(error);
+          const message = `a commit to the database has failed (${reasonOf(error)}). The log has the writes, and the member tries again; check its disk`;
+          this.warn("RXRAFT_COMMIT_FAILED", message);
+        },
         onDiverged: (divergence) => this.diverged.next(divergence),
       },
       connected,
@@ -544,7 +546,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
     this.migrations.next(migrations);
     this.show(index, news);
     this.journaling.journal.publish();
-    this.opened.effects?.warnOfSchema(this.pending !== null);
+    if (this.pending === null) this.opened.effects?.warnOfSchema();
   }
 
   private show(index: LogIndex, news?: News): void {

@@ -1,5 +1,6 @@
 import type { Statement } from "better-sqlite3";
 import { bytesOf, type Timer, type TimerEdit } from "../../store/coordination/timer-table.js";
+import type { WarningCode } from "../../base/warning.js";
 import type { LogIndex } from "../../core/entry.js";
 import { invariant } from "../../core/invariant.js";
 import type { Database } from "../base/driver.js";
@@ -35,12 +36,12 @@ export class TimerRows {
   private readonly removal: Statement;
   private readonly rewriting: Statement;
 
-  /** @param onWaiting hears why this member leaves a timer to the others. */
+  /** @param warn hears why this member leaves a timer to the others. */
   constructor(
     private readonly db: Database,
     readonly index: TimerIndex,
     private readonly transactions: object,
-    private readonly onWaiting: (reason: string) => void,
+    private readonly warn: (code: WarningCode, message: string) => void,
   ) {
     this.sql = ownSql(db);
     this.setting = db.prepare("REPLACE INTO raft_timers VALUES (?, ?, ?, ?, ?, ?)").safeIntegers();
@@ -130,7 +131,7 @@ export class TimerRows {
 
   /** Warns that the timer has failed, perhaps only because the program and the schema don't fit. */
   warnOfMisfit(timer: Timer): void {
-    this.onWaiting(
+    this.warnOfWaiting(
       `${JSON.stringify(actionOf(timer)[0])}, which has failed on this member while a member's program was newer or older than the schema`,
     );
   }
@@ -139,8 +140,13 @@ export class TimerRows {
   checkRunnable(timer: Timer): boolean {
     const [transaction] = actionOf(timer);
     if (Object.hasOwn(this.transactions, transaction)) return true;
-    this.onWaiting(`${JSON.stringify(transaction)}, which this member lacks`);
+    this.warnOfWaiting(`${JSON.stringify(transaction)}, which this member lacks`);
     return false;
+  }
+
+  private warnOfWaiting(reason: string): void {
+    const message = `a timer needs the transaction ${reason}; it waits for a member that can run it, or until it is cancelled`;
+    this.warn("RXRAFT_TIMER_WAITS", message);
   }
 
   private addTo(index: TimerIndex, timer: StoredTimer): void {
