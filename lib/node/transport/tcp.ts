@@ -217,9 +217,8 @@ export class TcpTransport implements Transport {
 
   /** @internal */
   hasOnlyInbound(peer: NodeId): boolean {
-    if (this.#state.type !== "running") return false;
     // When a peer dies, its own connection may outlive ours for a moment. So wait for one more failed attempt.
-    return this.#dialers.get(peer)?.staysDown === true && this.#state.listener.linkFrom(peer) !== undefined;
+    return this.#dialers.get(peer)?.staysDown === true && this.hasInbound(peer);
   }
 
   flush(): void {
