@@ -33,7 +33,7 @@ export const COMPARISON_MUTANTS: readonly Mutant[] = [
     name: "shows its state at the end of a batch, and not at the index of the check",
     file: "lib/node/engine/applier.ts",
     edits: [
-      ["Math.min(slices.length, stop.index - first + 1)", "slices.length"],
+      ["Math.min(length, stop.index - first + 1)", "length"],
       ["last.index === index && !this.isClosed", "!this.isClosed"],
     ],
     expectedFailure: /no healthy run raises an alarm/,

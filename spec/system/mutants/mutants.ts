@@ -542,7 +542,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "accepts leadership while its application hangs",
     file: "lib/core/state.ts",
-    edits: [["return reason === null && !lag.isSlow && ", "return "]],
+    edits: [["return reason === null && keepsUp && ", "return "]],
     circumstances: { ...BUSY_APPLICATIONS, plan: { ...BUSY_APPLICATIONS.plan, hasPriorities: true } },
     expectedFailure: /an unfit node declines leadership/,
   },
