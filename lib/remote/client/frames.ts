@@ -66,7 +66,10 @@ export class FrameReader {
   #frameOf(bytes: Uint8Array): Frame {
     try {
       const frame = this.#decode(bytes) as Frame;
-      if (frame.type === "same") return { ...frame, type: "view", view: this.tagged?.get(frame.tag) };
+      if (frame.type === "same") {
+        if (this.tagged?.has(frame.tag) !== true) throw new Error("it names an unknown view");
+        return { ...frame, type: "view", view: this.tagged.get(frame.tag) };
+      }
       if (frame.type !== "delta") return frame;
       return { ...frame, type: "view", view: this.#decode(this.baseline.restore(frame.delta)) };
     } catch (error) {

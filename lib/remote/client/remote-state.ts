@@ -44,7 +44,6 @@ export class RemoteState {
   readonly views: Observable<unknown>;
   readonly #feed: Feed;
   readonly #answerReader = new FrameReader(() => false);
-  /** Reads that have shared a request also share the work on its answer. */
   readonly #decoded = new WeakMap<Uint8Array, Received | null>();
   /** False once tags alone have not sufficed, because that costs a second request. */
   #triesTags = true;
@@ -100,10 +99,14 @@ export class RemoteState {
 
   async read(limits: CallLimits): Promise<unknown> {
     const { replica } = this;
-    if (limits.hasToken) return (await this.#fetch(limits, replica.tagRequest(false)))?.view;
+    // Even for the same user, a call's own token may have another grant. So its view never reaches the replica.
+    if (limits.hasToken) {
+      const value = (await this.#persistently("read", {}, limits)).value as Uint8Array; // a plain read is never null
+      return this.#decodeOnce(value, () => this.#answerReader.after(null, value))?.view;
+    }
     let received: Received | null = null;
     if (this.#triesTags && replica.isTagged) {
-      received = await this.#fetch(limits, replica.tagRequest(true));
+      received = await this.#fetch(limits, replica.tagRequest());
       this.#triesTags &&= received?.tag !== undefined;
     }
     received ??= await this.#fetch(limits, replica.request(true));
@@ -186,16 +189,19 @@ export class RemoteState {
     this.follow();
   }
 
+  /** Reads that have shared a request also share the work on its answer. */
+  #decodeOnce(answer: Uint8Array, decode: () => Received | null): Received | null {
+    if (!this.#decoded.has(answer)) this.#decoded.set(answer, decode());
+    return this.#decoded.get(answer) ?? null;
+  }
+
   /** Fetches the view once, and with it the answers of the followed queries. */
   async #fetch(limits: CallLimits, { body, reader, floor }: ViewRequest): Promise<Received | null> {
     const reply = await this.#persistently("read", body, limits);
-    if (reply.value === null) return null;
-    // Even for the same user, a call's own token may have another grant. So its view is never shown.
-    const isOwn = limits.hasToken !== true;
-    const received = this.#decoded.get(reply.value) ?? this.replica.sharing(reader.after(null, reply.value), isOwn);
-    this.#decoded.set(reply.value, received);
+    const { value } = reply;
+    const received = value && this.#decodeOnce(value, () => this.replica.sharing(reader.after(null, value)));
     // A late answer must not bring back what a refusal has removed.
-    if (received !== null && isOwn && this.replica.isWanted && reply.serial > this.#refusedSerial) {
+    if (received !== null && this.replica.isWanted && reply.serial > this.#refusedSerial) {
       this.#resume();
       this.replica.show(received, floor, reply);
     }

@@ -55,7 +55,7 @@ export class Replica {
   #wholeAt: number;
   /** Saves a client that polls from encoding the same values every second. Equal requests can also be shared. */
   #cached: { readonly of: readonly unknown[]; readonly baseline: Baseline } | null = null;
-  /** The latest whole views of any member and user, by their tags. It is replaced, because requests keep it. */
+  /** The latest whole views of any member, by their tags. It is replaced, because requests keep it. */
   #tagged: ReadonlyMap<string, unknown> = new Map();
 
   constructor(
@@ -93,8 +93,9 @@ export class Replica {
   }
 
   /** Asks for all that is wanted, and says which bytes of it are here already. */
-  request(hasView = this.settings.hasState, baseline = this.#baseline()): ViewRequest {
+  request(hasView = this.settings.hasState): ViewRequest {
     const { followed, list } = this.queries;
+    const baseline = this.#baseline();
     const tags = [...this.#tagged.keys()];
     const has = baseline.signature.hashes.length > 0 && { has: baseline.signature };
     return {
@@ -105,9 +106,9 @@ export class Replica {
   }
 
   /** Asks for the view alone, and names only tags. Unlike a baseline, those cost no encoding. */
-  tagRequest(hasSimilar: boolean): ViewRequest {
-    const request = this.request(true, new Baseline([], 0));
-    return { ...request, body: { tags: [...this.#tagged.keys()], hasSimilar } };
+  tagRequest(): ViewRequest {
+    const body = { tags: [...this.#tagged.keys()], prefersDelta: true };
+    return { body, reader: new FrameReader(() => false, undefined, this.#tagged), floor: this.shown.value?.index ?? 0 };
   }
 
   /** Like `request`, but the member sends nothing if the state has not changed. */
@@ -122,9 +123,9 @@ export class Replica {
   }
 
   /** Reuses the unchanged parts of the shown view in a whole new one, so that a reconnection changes no reference. Notes its tag. */
-  sharing(received: Received | null, isOwn = true): Received | null {
+  sharing(received: Received | null): Received | null {
     if (received?.isWhole !== true) return received;
-    const old = isOwn ? this.shown.value?.view : undefined;
+    const old = this.shown.value?.view;
     const view = patched(old, patchBetween(old, received.view));
     if (received.tag) this.#tagged = new Map([...this.#tagged].slice(1 - MAX_TAGGED_VIEWS)).set(received.tag, view);
     return { ...received, view, isWhole: false };
@@ -154,6 +155,7 @@ export class Replica {
    */
   refuse(error: unknown, between?: () => void): void {
     this.refusal = { error };
+    this.#tagged = new Map();
     if (error instanceof AccessError) this.shown.next(null);
     this.queries.followed.refuseAll(error, between);
   }

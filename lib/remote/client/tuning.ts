@@ -72,7 +72,7 @@ export const LATE_MS = 250;
 export const SWITCH_MS = 2_000;
 /** A smaller value is simply downloaded again. */
 export const MIN_BASELINE_BYTES = 512;
-export const MAX_TAGGED_VIEWS = 4; // enough for the members behind a balancer, or for a few visitors
+export const MAX_TAGGED_VIEWS = 4; // enough for the members behind a balancer
 
 // Presence
 

@@ -8,6 +8,8 @@ import { kindOf } from "../../base/codec/plain-data.js";
 import { bytesOf, MAX_FOLLOWED, type Question } from "../../store/queries/question.js";
 import type { Call, Caller, Following } from "./protocol.js";
 
+const MAX_TAGS = 16;
+
 /** Checks what a client has sent. Nothing behind this function checks it again. */
 export function isCall(value: unknown): value is Call {
   const call = fieldsOf(value);
@@ -48,7 +50,11 @@ export function isCall(value: unknown): value is Call {
       );
     case "read":
       return (
-        isOptionalCount(call["known"]) && Array.isArray(tags) && (following === undefined || isFollowing(following))
+        isOptionalCount(call["known"]) &&
+        Array.isArray(tags) &&
+        tags.length <= MAX_TAGS &&
+        tags.every((tag) => isName(tag)) &&
+        (following === undefined || isFollowing(following))
       );
     case "query":
       return (

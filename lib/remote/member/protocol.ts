@@ -115,9 +115,10 @@ interface ReadRequest {
   readonly known?: LogIndex;
   readonly isPoll?: boolean;
   readonly following?: Following;
-  /** Those of the views that the client has. With `hasSimilar`, the answer is null in place of another large view. */
+  /** Those of the views that the client has. */
   readonly tags?: readonly string[];
-  readonly hasSimilar?: boolean;
+  /** If no tag matches and the view is large, the answer is null. The client then asks for a delta. */
+  readonly prefersDelta?: boolean;
 }
 
 interface OfStream {

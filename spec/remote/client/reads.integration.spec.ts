@@ -96,6 +96,8 @@ describe.each(KINDS)("the reads of %s", (_, settings, options, follows) => {
     for (const view of new Set(views)) expect(view).toEqual([...rowsOf(owner), "new"]);
   });
 
+  if ("token" in options) return;
+
   it("get the same object in a few bytes, while only another part of the state changes", async () => {
     const { world, store } = await connected();
     const first = await store.read(options);
@@ -106,6 +108,16 @@ describe.each(KINDS)("the reads of %s", (_, settings, options, follows) => {
 });
 
 describe("a read", () => {
+  it("with its own token shares no object with other users, because bytes can't be frozen", async () => {
+    const world = await open();
+    const view = Object.freeze({ bytes: Uint8Array.of(1) });
+    world.viewOf = () => view;
+    const store = await world.connect();
+    const bytesOf = (seen: unknown) => (seen as typeof view).bytes;
+    bytesOf(await store.read({ token: "bob" })).fill(99);
+    expect([await store.read({ token: "eve" }), await store.read(), store.state.value]).toEqual([view, view, view]);
+  });
+
   it("of the view that has come with `connect` needs one short answer", async () => {
     const world = await open();
     const store = await world.connect();
@@ -177,7 +189,7 @@ describe("a read", () => {
       for (let round = 0; round < 25; round += 1) {
         await oneOf(changes)();
         const state = await world.cluster.member("a").read();
-        const reads = [undefined, "ann", "bob"].map(async (token) => {
+        const reads = [undefined, undefined, "ann", "bob"].map(async (token) => {
           const view = await oneOf(stores).read(token === undefined ? {} : { token });
           expect(view.join()).toBe((world.viewOf(state, token ?? "ann") as string[]).join());
         });
