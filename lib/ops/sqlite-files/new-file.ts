@@ -3,6 +3,7 @@ import { copyFile, link, mkdtemp, open, rm } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { StorageError } from "../../base/errors.js";
 import { syncDirectory } from "../../node/storage/file/directory.js";
+import { syncHandle, withFile } from "../../node/storage/file/disk.js";
 
 /** SQLite applies the files with these endings to the database of that name. */
 export const JOURNALS = ["-wal", "-journal"];
@@ -33,7 +34,6 @@ export function refuseExisting(path: string): void {
     throw new StorageError("create", `${path} exists; move it aside, or choose another name`);
 }
 
-async function syncFile(path: string): Promise<void> {
-  const handle = await open(path, "r+");
-  await handle.sync().finally(() => handle.close());
+function syncFile(path: string): Promise<void> {
+  return withFile(open(path, "r+"), syncHandle);
 }

@@ -1,10 +1,9 @@
 /** The file of a SQLite database: how it is opened, reopened and replaced. */
-import { closeSync, fsyncSync, openSync, renameSync } from "node:fs";
+import { closeSync, openSync, renameSync } from "node:fs";
 import { mkdir } from "node:fs/promises";
 import { dirname, join } from "node:path";
-import { Worker } from "node:worker_threads";
 import { StorageError } from "../../base/errors.js";
-import { mustSyncInThread } from "../../node/storage/file/disk.js";
+import { syncAtOnce } from "../../node/storage/file/disk.js";
 import { codeOf, type Database, type Driver } from "../base/driver.js";
 import { FilePlace, statsOf } from "./file-watch.js";
 import { offerTemporaryDirectory } from "./temporary-files.js";
@@ -162,29 +161,9 @@ export function connect({ Database }: Driver, path: string): Database {
   }
 }
 
+/** Blocks, because no query may run while a database is being replaced. */
 export function syncDirectory(directory: string): void {
-  if (process.platform === "win32") return; // Windows can't open a directory
-  const descriptor = openSync(directory, "r");
-  try {
-    if (mustSyncInThread()) syncInThread(descriptor, directory);
-    else fsyncSync(descriptor);
-  } finally {
-    closeSync(descriptor);
-  }
-}
-
-/** Blocks like `fsyncSync`, because no query may run while a database is being replaced. */
-function syncInThread(descriptor: number, directory: string): void {
-  const errno = new Int32Array(new SharedArrayBuffer(4));
-  const code = `
-    const errno = require("node:worker_threads").workerData;
-    try { require("node:fs").fsyncSync(${descriptor}); } catch (error) { errno[0] = error.errno ?? -1; }
-    errno[0] ||= 1; Atomics.notify(errno, 0);`;
-  new Worker(code, { eval: true, workerData: errno, execArgv: [], env: {} }).on("error", (error) =>
-    process.emitWarning(error),
-  );
-  const failure = Atomics.wait(errno, 0, 0, 60_000) === "timed-out" ? "no answer within a minute" : `errno ${errno[0]}`;
-  if (errno[0] !== 1) throw new StorageError("sync", `can't sync ${directory} (${failure}); check the disk`);
+  if (process.platform !== "win32") syncAtOnce(directory, "r"); // Windows can't open a directory
 }
 
 function measurerOf(db: Database): () => Size {

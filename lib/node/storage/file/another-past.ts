@@ -5,7 +5,7 @@ import type { AnotherPastSlot, RecoveredState } from "../../../base/ports.js";
 import { describeChoices } from "../../../core/another-past.js";
 import { lastConfigurationOf } from "../log-summary.js";
 import { readText } from "./directory.js";
-import { FILE_MODE, type Files } from "./disk.js";
+import { FILE_MODE, type Files, syncAtOnce } from "./disk.js";
 
 /** Releases that don't know this file leave it alone, also when they recover the directory. So it names its history. */
 export const ANOTHER_PAST_FILE = "another-past.txt";
@@ -16,7 +16,8 @@ export function anotherPastFile(directory: string, stored: RecoveredState, files
   const path = join(directory, ANOTHER_PAST_FILE);
   return {
     noteAnotherPast(history, message) {
-      writeFileSync(path, `history ${history}\n\n${message}.\n\n${DELETING}.\n`, { mode: FILE_MODE, flush: true });
+      writeFileSync(path, `history ${history}\n\n${message}.\n\n${DELETING}.\n`, { mode: FILE_MODE });
+      syncAtOnce(path, "r+");
     },
     async refuseAnotherPast(id) {
       const text = await readText(path, files);

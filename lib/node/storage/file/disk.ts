@@ -1,5 +1,7 @@
+import { closeSync, fsyncSync, openSync } from "node:fs";
 import * as promises from "node:fs/promises";
 import { Worker } from "node:worker_threads";
+import { StorageError } from "../../../base/errors.js";
 import { backgroundClock } from "../../../base/real-clock.js";
 import { Shortages } from "./shortages.js";
 
@@ -42,6 +44,30 @@ export interface OpenFile {
  */
 export const POOL: Files = promises;
 
+/** Like `syncHandle`, but blocks. */
+export function syncAtOnce(path: string, flags: "r" | "r+"): void {
+  const descriptor = openSync(path, flags);
+  try {
+    if (mustSyncInThread()) syncInThread(descriptor, path);
+    else fsyncSync(descriptor);
+  } finally {
+    closeSync(descriptor);
+  }
+}
+
+function syncInThread(descriptor: number, path: string): void {
+  const errno = new Int32Array(new SharedArrayBuffer(4));
+  const code = `
+    const errno = require("node:worker_threads").workerData;
+    try { require("node:fs").fsyncSync(${descriptor}); } catch (error) { errno[0] = error.errno ?? -1; }
+    errno[0] ||= 1; Atomics.notify(errno, 0);`;
+  new Worker(code, { eval: true, workerData: errno, execArgv: [], env: {} }).on("error", (error) =>
+    process.emitWarning(error),
+  );
+  const failure = Atomics.wait(errno, 0, 0, 60_000) === "timed-out" ? "no answer within a minute" : `errno ${errno[0]}`;
+  if (errno[0] !== 1) throw new StorageError("sync", `can't sync ${path} (${failure}); check the disk`);
+}
+
 /** Closes the file when `use` has ended. */
 export async function withFile<T>(opening: Promise<OpenFile>, use: (handle: OpenFile) => Promise<T>): Promise<T> {
   const handle = await opening;
@@ -53,7 +79,7 @@ export async function withFile<T>(opening: Promise<OpenFile>, use: (handle: Open
 }
 
 /** The permission model of Node.js forbids every `fsync`, but doesn't cover the threads that `--allow-worker` permits. */
-export function mustSyncInThread(): boolean {
+function mustSyncInThread(): boolean {
   return (process as Partial<typeof process>).permission?.has("worker") === true;
 }
 
