@@ -43,6 +43,7 @@ const SLOW_MS = { min: 1_500, max: 5_000 };
 export class AsyncSliceLength {
   length = Infinity;
   private budgetMs = ASYNC_SLICE_MS;
+  private maxSlowMs = SLOW_MS.max;
   private usualMs = 0;
   private msPerCommand = 0;
   /** Null unless the single command comes next. */
@@ -54,12 +55,13 @@ export class AsyncSliceLength {
     if (ms > 2 * commands * this.msPerCommand) this.usualMs = Math.max(this.usualMs, ms);
     this.msPerCommand = ms / commands;
     if (slow !== null) {
-      // Round trips vary, so only a much quicker call counts. Among few commands, one can't be that much quicker.
+      // Round trips vary, so the time counts as that of the commands only if one alone was much quicker.
       const isPerCall = ms * Math.min(4, Math.sqrt(slow.commands)) > slow.ms;
       this.budgetMs = Math.max(ASYNC_SLICE_MS, 2 * ms);
       this.length = isPerCall ? Infinity : Math.max(2, Math.floor((slow.commands * this.budgetMs) / slow.ms));
+      this.maxSlowMs = isPerCall ? Math.max(SLOW_MS.max, 2 * slow.ms) : SLOW_MS.max;
       this.slow = null;
-    } else if (commands > 1 && ms >= Math.min(Math.max(3 * this.usualMs, SLOW_MS.min), SLOW_MS.max)) {
+    } else if (commands > 1 && ms >= Math.min(Math.max(3 * this.usualMs, SLOW_MS.min), this.maxSlowMs)) {
       this.slow = { commands, ms };
       this.length = 1;
     } else {

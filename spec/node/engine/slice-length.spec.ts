@@ -40,8 +40,7 @@ describe("the slices of an async apply", () => {
     expect(slices.filter(({ isCut }) => isCut)).toEqual([]);
   });
 
-  test("keep up with the queue if each call takes longer than that", () => {
-    const slices = work(() => 8_000, 100).slice(20);
-    expect(Math.max(...slices.map(({ commands }) => commands))).toBe(2 * 800 - 1); // every other slice is a single command
+  test("are cut only once if each call takes longer than that", () => {
+    expect(work(() => 8_000, 100).filter(({ isCut }) => isCut)).toHaveLength(1);
   });
 });
