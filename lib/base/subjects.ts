@@ -1,4 +1,4 @@
-import { BehaviorSubject, type Observer, Subject, type Subscriber, Subscription, throwError } from "rxjs";
+import { BehaviorSubject, noop, type Observer, Subject, type Subscriber, Subscription, throwError } from "rxjs";
 
 /**
  * A `Subject` with a faster `next`: 15 ns per subscriber instead of 75 ns. RxJS's own version is slower because it
@@ -43,7 +43,8 @@ interface SubjectParts<T> {
 function sweepingSubscribe<T>(subject: Subject<T>): (subscriber: Subscriber<T>) => Subscription {
   const parts = subject as unknown as SubjectParts<T>;
   let closedCount = 0;
-  const leave = (): void => {
+  const leave = (subscriber: Subscriber<T>): void => {
+    subscriber.next = noop; // RxJS would report each value to `config.onStoppedNotification`
     closedCount += 1;
     if (parts.isStopped || 2 * closedCount < parts.observers.length) return;
     parts.observers = parts.observers.filter(({ closed }) => !closed);
@@ -54,7 +55,7 @@ function sweepingSubscribe<T>(subject: Subject<T>): (subscriber: Subscriber<T>) 
     if (parts.isStopped) return Subscription.EMPTY;
     parts.observers.push(subscriber);
     parts.currentObservers = null;
-    return new Subscription(leave);
+    return new Subscription(() => leave(subscriber));
   };
 }
 

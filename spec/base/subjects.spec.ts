@@ -1,4 +1,4 @@
-import { BehaviorSubject, Subject, type Subscription } from "rxjs";
+import { BehaviorSubject, config, Subject, type Subscription } from "rxjs";
 import { Broadcast, CurrentBroadcast, observersOf } from "../../lib/base/subjects.js";
 import { Random } from "../../lib/core/random.js";
 import { SEED } from "../support/seed.js";
@@ -29,6 +29,19 @@ describe.each([
 ])("a %s", (_, create, createPlain) => {
   test("behaves like the subject of RxJS while subscribers come and go", () => {
     for (let seed = SEED; seed < SEED + 100; seed += 1) expect(play(create(), seed)).toEqual(play(createPlain(), seed));
+  });
+
+  test("tells RxJS of no value for a subscriber that has left", () => {
+    jest.useFakeTimers();
+    const onStopped = (config.onStoppedNotification = jest.fn());
+    const subject = create();
+    const [first] = Array.from({ length: 9 }, () => subject.subscribe());
+    first?.unsubscribe();
+    subject.next(1);
+    jest.runAllTimers();
+    config.onStoppedNotification = null;
+    jest.useRealTimers();
+    expect(onStopped).not.toHaveBeenCalled();
   });
 
   test("rewrites its list only a few times while 20,000 subscribers leave, and keeps none of them", () => {
