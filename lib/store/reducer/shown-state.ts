@@ -87,11 +87,27 @@ export class ShownState<S> {
   }
 }
 
-/** `up` gets a twelfth of the thread. The credit spares a cheap one any rest. A longer rest would be due to a paused process. */
-const REST = { factor: 12, creditMs: 300, maxMs: 60_000 };
+/** After an `up`, states are held back for so many times its duration. */
+const REST_FACTOR = 12;
+/** A calm time pays for this much of a rest, so a cheap `up` causes none. */
+const CREDIT_MS = 300;
+/** A longer rest would be due to a paused process. */
+const MAX_REST_MS = 60_000;
+
+interface PacedState<S> {
+  /** Never goes back, but may lag behind `latest`. */
+  readonly shown: BehaviorSubject<Shown<S>>;
+  readonly latest: () => Shown<S>;
+  /** Shows the latest state at once. */
+  readonly catchUp: () => void;
+}
 
 /** While a migration is pending, each state that is looked at costs an `up`. So watchers skip states after a slow one. */
-export function pacedState<S>(current: BehaviorSubject<Shown<S>>, clock: Clock, ended: Observable<never>) {
+export function pacedState<S>(
+  current: BehaviorSubject<Shown<S>>,
+  clock: Clock,
+  ended: Observable<never>,
+): PacedState<S> {
   let latest = current.value;
   let restsUntil = -Infinity;
   let cancelTimer: (() => void) | null = null; // null unless `latest` is held back
@@ -103,14 +119,16 @@ export function pacedState<S>(current: BehaviorSubject<Shown<S>>, clock: Clock, 
       const ms = clock.now() - startedAt;
       // A virtual clock stands still, and causes no rest. That of a test cluster sees only the beginning of a long call.
       const costMs = ms === 0 ? 0 : Math.max(ms, systemClock.now() - reallyAt);
-      restsUntil = Math.max(restsUntil, startedAt - REST.creditMs) + Math.min(REST.maxMs, REST.factor * costMs);
+      // The rests of callers who could not wait don't add up.
+      const since = Math.min(Math.max(restsUntil, startedAt - CREDIT_MS), startedAt);
+      restsUntil = Math.max(restsUntil, since + Math.min(MAX_REST_MS, REST_FACTOR * costMs));
       return state;
     },
   });
   const shown = new CurrentBroadcast(latest.isOnDemand ? timed(latest) : latest);
   const publish = (): void => {
     cancelTimer?.();
-    [cancelTimer, restsUntil] = [null, Math.min(restsUntil, clock.now())];
+    cancelTimer = null;
     shown.next(latest.isOnDemand ? timed(latest) : latest);
   };
   const catchUp = (): void => (cancelTimer === null ? undefined : withoutContext(publish));

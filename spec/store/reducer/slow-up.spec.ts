@@ -88,10 +88,12 @@ describe("while a migration with a slow `up` is pending", () => {
   it("every kind of caller sees its own write", async () => {
     const { cluster, store, connect, follow } = await halfway();
     recorded(store.state);
+    recorded(follow());
     const [streaming, polling] = [await connect(true), await connect(false)];
     const query = store.query.bind(store) as unknown as (...args: unknown[]) => Promise<unknown>;
     const looks = [
       () => Promise.resolve(store.state.value),
+      () => Promise.resolve(follow().value),
       () => firstValueFrom(store.state),
       () => firstValueFrom(follow()),
       () => store.read(),
