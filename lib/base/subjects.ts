@@ -1,4 +1,4 @@
-import { BehaviorSubject, noop, type Observer, Subject, type Subscriber, Subscription, throwError } from "rxjs";
+import { BehaviorSubject, noop, type Observer, Subject, Subscription, throwError } from "rxjs";
 
 /**
  * A `Subject` with a faster `next`: 15 ns per subscriber instead of 75 ns. RxJS's own version is slower because it
@@ -32,30 +32,34 @@ export class CurrentBroadcast<T> extends BehaviorSubject<T> {
 /** The private parts of a `Subject` in RxJS 7. */
 interface SubjectParts<T> {
   readonly isStopped: boolean;
-  observers: Subscriber<T>[];
+  observers: Observer<T>[];
   currentObservers: null;
 }
 
+const GAP: Observer<unknown> = { next: noop, error: noop, complete: noop };
+
 /**
  * Replaces the method that adds a subscriber. RxJS splices each one that leaves out of an array, which takes seconds
- * for 20,000. Here a closed subscriber stays, and ignores its values, until half of them are closed.
+ * for 20,000. Here it leaves a gap, until half of the array is gaps.
  */
-function sweepingSubscribe<T>(subject: Subject<T>): (subscriber: Subscriber<T>) => Subscription {
+function sweepingSubscribe<T>(subject: Subject<T>): (subscriber: Observer<T>) => Subscription {
   const parts = subject as unknown as SubjectParts<T>;
-  let closedCount = 0;
-  const leave = (subscriber: Subscriber<T>): void => {
-    subscriber.next = noop; // RxJS would report each value to `config.onStoppedNotification`
-    closedCount += 1;
-    if (parts.isStopped || 2 * closedCount < parts.observers.length) return;
-    parts.observers = parts.observers.filter(({ closed }) => !closed);
+  const places = new Set<{ at: number }>();
+  const leave = (place: { at: number }): void => {
+    places.delete(place);
+    if (parts.isStopped) return;
+    parts.observers[place.at] = GAP;
     parts.currentObservers = null;
-    closedCount = 0;
+    if (2 * places.size > parts.observers.length) return;
+    parts.observers = parts.observers.filter((observer) => observer !== GAP);
+    [...places].forEach((each, at) => (each.at = at));
   };
   return (subscriber) => {
     if (parts.isStopped) return Subscription.EMPTY;
-    parts.observers.push(subscriber);
+    const place = { at: parts.observers.push(subscriber) - 1 };
+    places.add(place);
     parts.currentObservers = null;
-    return new Subscription(() => leave(subscriber));
+    return new Subscription(() => leave(place));
   };
 }
 

@@ -31,7 +31,7 @@ describe.each([
     for (let seed = SEED; seed < SEED + 100; seed += 1) expect(play(create(), seed)).toEqual(play(createPlain(), seed));
   });
 
-  test("tells RxJS of no value for a subscriber that has left", () => {
+  test("forgets a subscriber at once when it leaves", () => {
     jest.useFakeTimers();
     const onStopped = (config.onStoppedNotification = jest.fn());
     const subject = create();
@@ -42,6 +42,7 @@ describe.each([
     config.onStoppedNotification = null;
     jest.useRealTimers();
     expect(onStopped).not.toHaveBeenCalled();
+    expect(observersOf(subject)).not.toContain(first);
   });
 
   test("rewrites its list only a few times while 20,000 subscribers leave, and keeps none of them", () => {
