@@ -52,9 +52,9 @@ export class QueryRunner {
   run(question: Question, user: string): unknown {
     const { name } = question;
     this.require(name);
+    const context = this.contextOf(user); // this may run `up`, which is not the query's time
     const startedAt = this.clock.now();
-    const query = (): unknown =>
-      this.queries[name]?.(this.contextOf(user) as never, this.argumentOf(question) as never);
+    const query = (): unknown => this.queries[name]?.(context as never, this.argumentOf(question) as never);
     // All who follow an equal question share its answer.
     const answer = question.id === undefined ? this.answerOnce(query) : withoutContext(query);
     const elapsedMs = this.clock.now() - startedAt;

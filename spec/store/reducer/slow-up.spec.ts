@@ -7,6 +7,8 @@ import { MemoryLink } from "../../../lib/testing/memory-link.js";
 import { recorded } from "../../support/recorded.js";
 import { RolloutCluster } from "../../support/rollout-cluster.js";
 
+jest.unmock("../../../lib/store/queries/runner.js");
+
 interface State {
   readonly count: number;
 }
@@ -113,6 +115,15 @@ describe("while a migration with a slow `up` is pending", () => {
       await cluster.run(client.dispatch(1, { timeoutMs: client === streaming ? 240 : 1_000 }));
       expect(client.state.value).toEqual({ count: (count += 1) });
     }
+  });
+
+  it("a query is not blamed for its time", async () => {
+    const { cluster, store, follow, write } = await halfway();
+    const events = recorded(store.events).notes;
+    recorded(follow());
+    await write(3, 2_000);
+    expect(follow().value).toEqual({ count: 4 });
+    expect(JSON.stringify([events, cluster.warnings])).not.toContain("let it read fewer rows");
   });
 
   it("a subscriber gets the last state before its store stops", async () => {
