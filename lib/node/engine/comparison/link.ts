@@ -25,8 +25,6 @@ const SNAPSHOT_DELAY_MS = 10_000;
 interface LinkParts {
   /** Null if the state machine can't be compared. A node's thread has a proxy even then. */
   readonly inspector: StateInspector | null;
-  /** If false, no summary ever comes. */
-  readonly isComparable: boolean;
   readonly loop: Pick<TurnLoop, "enqueue" | "finish" | "report">;
   readonly applier: Applier;
   readonly calls: ClientCalls;
