@@ -46,5 +46,5 @@ async function handOver(engine: Engine, timeoutMs: number): Promise<void> {
   if (timeoutMs <= 0 || engine.hasEnded) return;
   engine.enqueue({ type: "stopping" });
   // A `LeadershipTransferEnded` or `TransferRejected` event reports a failure.
-  await engine.admin.transferLeadership(null, timeoutMs, undefined).catch(() => undefined);
+  await engine.calls.admin.transferLeadership(null, timeoutMs, undefined).catch(() => undefined);
 }
