@@ -104,12 +104,14 @@ export class SnapshotSender {
     return this.repairs.generation + (loan?.generation ?? 0);
   }
 
-  private cancel(peer: NodeId, outcome: EventBodies["SnapshotSent"]["outcome"]): void {
+  private cancel(peer: NodeId, reason: EventBodies["SnapshotSent"]["outcome"]): void {
     const transfer = this.transfers.get(peer);
     if (transfer === undefined) return;
     this.transfers.delete(peer);
     transfer.isCancelled = true;
-    this.reportEnd(transfer, transfer.isInstalled ? "acknowledged" : outcome);
+    const { core, loop } = this.node;
+    const outcome = transfer.isInstalled ? "acknowledged" : reason;
+    loop.report({ type: "SnapshotSent", term: core.term, peer, outcome, ms: this.elapsedMs(transfer) });
     transfer.wake();
   }
 
@@ -254,16 +256,6 @@ export class SnapshotSender {
         this.node.fail("readSnapshot", error);
       },
     );
-  }
-
-  private reportEnd(transfer: SnapshotTransfer, outcome: EventBodies["SnapshotSent"]["outcome"]): void {
-    this.node.loop.report({
-      type: "SnapshotSent",
-      term: this.node.core.term,
-      peer: transfer.peer,
-      outcome,
-      ms: this.elapsedMs(transfer),
-    });
   }
 
   private elapsedMs(transfer: SnapshotTransfer): number {
