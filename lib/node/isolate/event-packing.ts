@@ -1,3 +1,4 @@
+import { CONSISTENCIES } from "../../base/call.js";
 import type { LogId } from "../../core/entry.js";
 import type { RaftEventBody } from "../../core/events.js";
 import type { BatchReader, BatchWriter } from "./frames.js";
@@ -23,7 +24,6 @@ const TAG = {
 
 const ORIGINS = ["proposal", "leader", "noop", "membership"] as const;
 const OUTCOMES = ["accepted", "refused", "unanswered"] as const;
-const MODES = ["linearizable", "lease", "stale"] as const;
 
 /** True for the events of plain replication, which tell of no change in the cluster. */
 export function isRoutine({ type }: RaftEventBody): boolean {
@@ -66,7 +66,7 @@ export function packEvent(out: BatchWriter, event: RaftEventBody): void {
     case "ProposalsCommitted":
       return head(out, TAG.ProposalsCommitted, event.term, event.count, event.commitMs);
     case "ReadServed":
-      return head(out, TAG.ReadServed, event.term, MODES.indexOf(event.mode), event.count);
+      return head(out, TAG.ReadServed, event.term, CONSISTENCIES.indexOf(event.mode), event.count);
     default:
       out.byte(TAG.json);
       return out.text(JSON.stringify(event));
@@ -120,7 +120,7 @@ export function unpackEvent(from: BatchReader): RaftEventBody {
     case TAG.ProposalsCommitted:
       return { type: "ProposalsCommitted", term, count: a, commitMs: b };
     case TAG.ReadServed:
-      return { type: "ReadServed", term, mode: oneOf(MODES, a), count: b };
+      return { type: "ReadServed", term, mode: oneOf(CONSISTENCIES, a), count: b };
     default:
       throw new Error(`a frame holds an event of the unknown kind ${tag}`);
   }

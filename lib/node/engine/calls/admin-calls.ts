@@ -8,6 +8,7 @@ import {
   RaftError,
   TransferError,
 } from "../../../base/errors.js";
+import { isCount } from "../../../base/fields.js";
 import type { CallSignal } from "../../../base/ports.js";
 import { type Configuration, decodeConfiguration, encodeConfiguration } from "../../../core/configuration.js";
 import type { LogIndex, NodeId } from "../../../core/entry.js";
@@ -203,12 +204,7 @@ function decodeAnswer({ type }: AdminRequest, bytes: Uint8Array): AdminAnswer {
     const known = (["transferred", "refused", "aborted", "timedOut"] as const).find((each) => each === outcome);
     if (known !== undefined && (typeof to === "string" || (to === null && known !== "transferred")))
       return { outcome: known, to, reason: String(reason) };
-  } else if (
-    typeof index === "number" &&
-    Number.isSafeInteger(index) &&
-    index >= 0 &&
-    (refusal === null || typeof refusal === "string")
-  ) {
+  } else if (isCount(index) && (refusal === null || typeof refusal === "string")) {
     return {
       index,
       configuration: decodeConfiguration(encodeJson(configuration)),

@@ -13,7 +13,7 @@ import {
 import type { ForwardErrorCode, ForwardOutcome } from "../../../base/ports.js";
 import type { LogIndex, NodeId, Term } from "../../../core/entry.js";
 import { encodeLeftOut } from "./joined-commands.js";
-import { type Callers, Proposal } from "./proposal.js";
+import { NO_CALLERS, Proposal } from "./proposal.js";
 
 /**
  * Commands that another node has forwarded to this leader. The leader replies as soon as they are appended to
@@ -29,7 +29,7 @@ export class RemoteProposal extends Proposal {
     timeoutMs: number,
     private readonly reply: (outcome: ForwardOutcome) => void,
   ) {
-    super(NO_CALLERS, payloads, startedAt, timeoutMs);
+    super(NO_CALLERS, payloads, startedAt, timeoutMs); // the caller waits on its own node
     this.offered = payloads.length;
   }
 
@@ -47,9 +47,6 @@ export class RemoteProposal extends Proposal {
     this.reply(outcome);
   }
 }
-
-/** The caller of a `RemoteProposal` waits on its own node. */
-const NO_CALLERS: Callers = { applied: () => undefined, failed: () => undefined };
 
 /** Returns the leader's reply to a forwarded call that failed with `error`. */
 export function refusalOf(error: unknown): ForwardOutcome & { ok: false } {

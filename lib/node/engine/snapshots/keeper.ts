@@ -1,5 +1,6 @@
 import { closeChunks, pacedSnapshot } from "../../../base/chunks.js";
 import type { LogPressure } from "../../../base/database-files.js";
+import type { SnapshotKind } from "../../../base/database.js";
 import {
   type DivergedError,
   messageOf,
@@ -25,8 +26,6 @@ import { Policy } from "./policy.js";
 const RETRY_MS = 1;
 
 type Trigger = EventBodies["SnapshotStarted"]["trigger"];
-/** Matters only if the state is in a database. */
-type Kind = "checkpoint" | "copy";
 
 /**
  * Takes snapshots of this node's state machine (paper §7), when the snapshot policy requires one or `takeSnapshot()` is
@@ -77,8 +76,9 @@ export class SnapshotKeeper {
   /**
    * Takes a snapshot. If a snapshot is already being taken, returns the promise of that snapshot. Rejects if the state
    * machine or the storage fails, if nothing is applied yet, or if the node ends.
+   * @param kind matters only if the state is in a database.
    */
-  take(trigger: Trigger, kind: Kind = "checkpoint"): Promise<SnapshotMeta> {
+  take(trigger: Trigger, kind: SnapshotKind = "checkpoint"): Promise<SnapshotMeta> {
     const refusal = this.lostFiles ?? this.suspension;
     if (refusal !== null) return Promise.reject(refusal);
     this.taking ??= this.saveOrMakeRoom(trigger, kind).finally(() => (this.taking = null));
@@ -238,7 +238,7 @@ export class SnapshotKeeper {
   }
 
   /** If the snapshot doesn't fit, tries once more after a compaction. That may also be one that the user has asked for. */
-  private async saveOrMakeRoom(trigger: Trigger, kind: Kind): Promise<SnapshotMeta> {
+  private async saveOrMakeRoom(trigger: Trigger, kind: SnapshotKind): Promise<SnapshotMeta> {
     const { core } = this.node;
     const { compactedIndex } = core;
     try {
@@ -262,7 +262,7 @@ export class SnapshotKeeper {
     meta: Omit<SnapshotMeta, "bytes">,
     release: () => void,
     trigger: Trigger,
-    kind: Kind,
+    kind: SnapshotKind,
     compacts = true,
   ): Promise<SnapshotMeta> {
     const { core, stateMachine, storage, clock, loop, watch } = this.node;
