@@ -143,10 +143,9 @@ export class ReducerMigrator implements Migrator {
 
   /** Resolves once the state no longer depends on the option `initial`, or if members differ, which prevents that. */
   async whenLogged(limits: Limits): Promise<void> {
-    const { machine } = this;
-    const { node } = this.host;
+    const { host, machine } = this;
     const isHeld = (): boolean =>
-      machine.evolution.origin === null && node.metrics.value.comparison?.verdict !== "differ";
+      machine.evolution.origin === null && host.node.metrics.value.comparison?.verdict !== "differ";
     const diagnose = (): string =>
       `the format is raised, but the state is not logged yet; all members must be up for that`;
     if (isHeld()) await this.gate.pass(isHeld, limits, diagnose);
@@ -168,9 +167,8 @@ export class ReducerMigrator implements Migrator {
 
   /** Warns if this member's actions stop older members. One that has answered no check counts as not upgraded. */
   noteFirstVerdict({ comparison, heard, versions = {} }: Verdict): void {
-    const { machine } = this;
     const { comparer, node } = this.host;
-    const { version = 0, versionOf } = machine.evolution.program;
+    const { version = 0, versionOf } = this.machine.evolution.program;
     if (versionOf !== undefined || version <= this.newestMigration) return;
     const { nodeId, unreachable } = node.metrics.value;
     // A member that such an action has stopped already answers no check.
@@ -239,9 +237,8 @@ export class ReducerMigrator implements Migrator {
   private warnOfInitial(): void {
     if (this.hasWarned) return;
     this.hasWarned = true;
-    const { machine } = this;
     const { warnings, node } = this.host;
-    const problem = machine.evolution.usesInitial
+    const problem = this.machine.evolution.usesInitial
       ? "has replayed its log from another `initial` than the cluster began with, because it has no snapshot; put the old one back"
       : "ignores its option `initial`, because the cluster began with another";
     const message = `${node.metrics.value.nodeId} ${problem}. To change the shape of the state, raise \`version\` above ${this.version ?? 0}, and add a migration. ${START_AFRESH}`;
@@ -258,11 +255,10 @@ export class ReducerMigrator implements Migrator {
   /** Only a member of the lowest version gets past the wait for its version, so every member can use its `initial`. */
   private async proposeInitial(limits: Limits, isLeader: boolean): Promise<void> {
     const { host, machine } = this;
-    const { node } = this.host;
     const { program, newest } = machine.evolution;
     const { version: stateVersion = 0 } = program;
     machine.evolution.requireRightBeginning();
-    if (!isLeader) await node.read(NO_QUERY, { timeoutMs: limits.timeoutMs });
+    if (!isLeader) await host.node.read(NO_QUERY, { timeoutMs: limits.timeoutMs });
     if (this.version === null) await host.whenVersion(stateVersion, limits);
     if (this.version !== null) return;
     const { state } = this.encoded(program.initial, []);
@@ -271,8 +267,7 @@ export class ReducerMigrator implements Migrator {
 
   /** Logs the state of a cluster whose log doesn't begin with `initial`. */
   private async logState(lead: Lead, limits: Limits): Promise<void> {
-    const { machine } = this;
-    const { commandCodec } = this.host;
+    const { host, machine } = this;
     const changeOf = (contents: Contents): StateChange => {
       const stateVersion = machine.evolution.version;
       const fields = this.fieldsOf(0, contents.state === null ? null : this.triedAt, stateVersion);
@@ -281,18 +276,17 @@ export class ReducerMigrator implements Migrator {
     const encodedState = (): Contents => this.encoded(machine.held.stored().state, machine.held.timers.view());
     if (lead.isIncomparable || encodedState().state === null) return this.propose(changeOf({ state: null }), limits);
     if (lead.comparison.verdict === "equal")
-      await lead.tryAndAppend(0, () => commandCodec.encode(changeOf(encodedState())));
+      await lead.tryAndAppend(0, () => host.commandCodec.encode(changeOf(encodedState())));
   }
 
   private async migrate(lead: Lead, version: number): Promise<Delay | null> {
     const { host, machine } = this;
-    const { commandCodec } = this.host;
     const { evolution, held } = machine;
     const commandOf = (): Uint8Array => {
       // The trial can't tell a function that changes nothing from a missing one.
       const hasEdits = evolution.migratesTimers && evolution.tryTimers(held.timers, held.stored().index).length > 0;
       const format = hasEdits ? TIMER_EDITS_FORMAT : EVOLUTION_FORMAT;
-      return commandCodec.encode({ ...this.fieldsOf(version, this.triedAt), format, type: "migrate" });
+      return host.commandCodec.encode({ ...this.fieldsOf(version, this.triedAt), format, type: "migrate" });
     };
     const failure = await lead.tryAndAppend(version, commandOf);
     if (failure !== null) return this.failed(lead, version, failure);
@@ -316,9 +310,8 @@ export class ReducerMigrator implements Migrator {
   }
 
   private reportStaleState(error: unknown): void {
-    const { machine } = this;
-    const { node } = this.host;
-    const message = `${node.metrics.value.nodeId} shows an old \`state\`, because ${messageOf(error)}. Correct it and restart the members, or go back`;
+    const { host, machine } = this;
+    const message = `${host.node.metrics.value.nodeId} shows an old \`state\`, because ${messageOf(error)}. Correct it and restart the members, or go back`;
     this.reportFailure(machine.evolution.pending ?? this.newestMigration, "threw", message);
     this.threwAt = machine.evolution.pending;
     this.noteDelay(this.host.comparer.delay);
@@ -350,9 +343,8 @@ export class ReducerMigrator implements Migrator {
   /** Bypasses the gate, which waits for this entry. */
   private propose(change: StateChange, { timeoutMs }: Limits): Promise<void> {
     const { host } = this;
-    const { commandCodec } = this.host;
     return new Promise((resolve, reject) => {
-      const payload = encodeCommand(commandCodec, change, host.limits.maxCommandBytes);
+      const payload = encodeCommand(host.commandCodec, change, host.limits.maxCommandBytes);
       host.encoded.propose(payload, change, timeoutMs, undefined, { resolve: () => resolve(), reject });
     });
   }
