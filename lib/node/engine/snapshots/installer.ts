@@ -3,14 +3,12 @@ import { closeChunks, paced } from "../../../base/chunks.js";
 import type { DatabaseFiles } from "../../../base/database-files.js";
 import { databaseOf, paceBytesOf } from "../../../base/database.js";
 import type { OutdatedError } from "../../../base/errors.js";
-import type { Clock, StateMachine, Storage } from "../../../base/ports.js";
+import type { StateMachine, Storage } from "../../../base/ports.js";
 import type { SnapshotMeta } from "../../../core/messages.js";
-import type { CallWatch } from "../call-watch.js";
+import type { NodeContext } from "../context.js";
 import { restoreMachine } from "../restore.js";
 
-export interface InstallerContext {
-  readonly clock: Clock;
-  readonly watch: CallWatch;
+export interface InstallerContext extends Pick<NodeContext, "clock" | "watch"> {
   readonly storage: Pick<Storage, "saveSnapshot" | "readSnapshot">;
   readonly stateMachine: Pick<StateMachine<never, unknown>, "restore">;
 }
