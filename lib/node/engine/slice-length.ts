@@ -54,12 +54,12 @@ export class AsyncSliceLength {
     // If the length of a slice doesn't explain its time, the state machine has got slower.
     if (ms > 2 * commands * this.msPerCommand) this.usualMs = Math.max(this.usualMs, ms);
     this.msPerCommand = ms / commands;
+    if (commands === 1) this.maxSlowMs = Math.max(SLOW_MS.max, 2 * ms); // no slice can be shorter
     if (slow !== null) {
       // Round trips vary, so the time counts as that of the commands only if one alone was much quicker.
       const isPerCall = ms * Math.min(4, Math.sqrt(slow.commands)) > slow.ms;
       this.budgetMs = Math.max(ASYNC_SLICE_MS, 2 * ms);
       this.length = isPerCall ? Infinity : Math.max(2, Math.floor((slow.commands * this.budgetMs) / slow.ms));
-      this.maxSlowMs = isPerCall ? Math.max(SLOW_MS.max, 2 * slow.ms) : SLOW_MS.max;
       this.slow = null;
     } else if (commands > 1 && ms >= Math.min(Math.max(3 * this.usualMs, SLOW_MS.min), this.maxSlowMs)) {
       this.slow = { commands, ms };

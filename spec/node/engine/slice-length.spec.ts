@@ -40,7 +40,9 @@ describe("the slices of an async apply", () => {
     expect(slices.filter(({ isCut }) => isCut)).toEqual([]);
   });
 
-  test("are cut only once if each call takes longer than that", () => {
-    expect(work(() => 8_000, 100).filter(({ isCut }) => isCut)).toHaveLength(1);
+  test("are cut at most once if each call takes longer than that", () => {
+    const cuts = (quickSlices: number) =>
+      work((_, slice) => (slice < quickSlices ? 20 : 8_000), 100).filter(({ isCut }) => isCut).length;
+    expect([cuts(0), cuts(50)]).toEqual([0, 1]);
   });
 });
