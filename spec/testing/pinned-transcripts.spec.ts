@@ -12,19 +12,19 @@ import { hideWordingFromTranscripts } from "../support/without-wording.js";
  * or an optimization changes the digest, find the cause first. The wording of messages is no part of it.
  */
 const PINNED: readonly (SimulationOptions & { readonly digest: string; readonly committed: number })[] = [
-  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "f9dc09aa77f28103", committed: 117 },
+  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "d73cb969305a8d6b", committed: 117 },
   {
     seed: 12,
     turns: 500,
     plan: { workload: "key-value", faults: FAULT_NAMES, faultGapMs: [0, 60] },
-    digest: "d76165c38ca9ba3d",
+    digest: "777c7a9118635bed",
     committed: 74,
   },
   {
     seed: 16,
     turns: 500,
     plan: { workload: "key-value", roamingClients: 3 },
-    digest: "c449376de562e2fe",
+    digest: "2ef123e01768901e",
     committed: 43,
   },
   { seed: 18, nodes: 3, turns: 300, plan: { workload: "store" }, digest: "23a6ed1cf1840963", committed: 80 },

@@ -30,6 +30,17 @@ export const CLUSTER_PROBLEMS = {
     find: (m) => m.isRemoved,
     unready: () => "the cluster has removed this node; stop it, or add it as a member again",
   },
+  applyStalled: {
+    severity: "warning",
+    subject: "node",
+    title: "A state machine hangs",
+    message: "The state machine of <node> doesn't finish applying its entries.",
+    nextStep: "Find what its `apply` or `snapshot` waits for, and restart <node>.",
+    about:
+      "One call of `apply` has lasted for 45 seconds, with its wait for a snapshot. Or calls of `apply` have taken several seconds each for that long, while writes or reads time out. The member is then unfit, so a leader hands over if another voter is quick.",
+    blocksCalls: true,
+    stopsCalls: true,
+  },
   unfit: {
     severity: "warning",
     subject: "node",
@@ -42,17 +53,6 @@ export const CLUSTER_PROBLEMS = {
       reason && !EXPLAINED.includes(reason) ? [{ unfit: describeUnfit(reason) }] : false,
     unready: whileUnfit,
     blocksCalls: true,
-  },
-  applyStalled: {
-    severity: "warning",
-    subject: "node",
-    title: "A state machine hangs",
-    message: "The state machine of <node> doesn't finish applying its entries.",
-    nextStep: "Find what its `apply` or `snapshot` waits for, and restart <node>.",
-    about:
-      "One call of `apply` has lasted for 45 seconds, with its wait for a snapshot. Or calls of `apply` have taken several seconds each for that long, while writes or reads time out. The member is then unfit, so a leader hands over if another voter is quick.",
-    blocksCalls: true,
-    stopsCalls: true,
   },
   callStalled: {
     severity: "warning",
