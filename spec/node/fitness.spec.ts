@@ -244,7 +244,10 @@ describe("an async apply that hangs, or takes many seconds for each call", () =>
     await burst(1);
     await cluster.advance(47_000);
     expect(reasonOf(follower)).toBe("lagging");
+    const listed = new Set<string>();
+    follower.node.metrics.subscribe(({ problems }) => problems.forEach(({ code }) => listed.add(code)));
     await cluster.advance(5_000);
+    expect([...listed]).toEqual(["applyStalled"]);
     outcomeOf(leader.node.transferLeadership(follower.id));
     await cluster.advance(1_000);
     expect([reasonOf(follower), follower.node.metrics.value.role]).toEqual([null, "leader"]);

@@ -38,6 +38,7 @@ export const CLUSTER_PROBLEMS = {
     nextStep: "Find what its `apply` or `snapshot` waits for, and restart <node>.",
     about:
       "One call of `apply` has lasted for 45 seconds, with its wait for a snapshot. Or calls of `apply` have taken several seconds each for that long, while writes or reads time out. The member is then unfit, so a leader hands over if another voter is quick.",
+    unready: whileUnfit,
     blocksCalls: true,
     stopsCalls: true,
   },
@@ -49,8 +50,10 @@ export const CLUSTER_PROBLEMS = {
     message: "<node> is <unfit>.",
     nextStep: "If that lasts, lower the load, and find what blocks the event loop or slows the state machine.",
     about: "The event `NodeUnfit` has [the reason](events.md#unfitreason). Restart a member whose application hangs.",
-    find: ({ unfitReason: reason }) =>
-      reason && !EXPLAINED.includes(reason) ? [{ unfit: describeUnfit(reason) }] : false,
+    find({ unfitReason: reason, problems }) {
+      const isStalled = reason === "lagging" && problems.some(({ code }) => code === "applyStalled");
+      return reason && !isStalled && !EXPLAINED.includes(reason) ? [{ unfit: describeUnfit(reason) }] : false;
+    },
     unready: whileUnfit,
     blocksCalls: true,
   },

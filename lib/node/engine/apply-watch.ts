@@ -52,7 +52,10 @@ export class ApplyWatch {
     const isTooSlow = slow?.isRepeated === true && slow.lastAt - slow.sinceAt >= STALL_MS;
     const isStalled = batchMs >= STALL_MS || (isTooSlow && now - this.calls.timedOutAt <= GAP_MS);
     const isSlow = batchMs >= SLOW_MS || slow?.isRepeated === true;
+    const hasRecovered = this.pace === "stalled" && !isStalled;
     this.pace = isStalled ? "stalled" : isSlow ? "slow" : "quick";
-    this.problems.replace(isStalled ? [{}] : []);
+    // The problem explains why the member is unfit, so it ends a turn later, when the core knows of the recovery.
+    if (hasRecovered) this.lookedAt = -Infinity;
+    else this.problems.replace(isStalled ? [{}] : []);
   }
 }
