@@ -67,7 +67,12 @@ describe.each(STRANGERS)("%s at the address of a member", (_, stranger) => {
     giveAddressOfC(stranger());
     await using store = await connectTo(fixture.client([urlOf("a")]), fixture.interrupt.signal);
     for (const id of ["a", "b"]) clusters.routes.delete(id);
-    await expect(store.tryLock("x", { timeoutMs: 300 })).rejects.toMatchObject({ name: "TimeoutError" });
+    // The second request shows that the command has judged the answer to the first.
+    const asked = new AbortController();
+    const locking = store.tryLock("x", { signal: asked.signal });
+    await eventually(() => seen.length > 1);
+    asked.abort();
+    await expect(locking).rejects.toMatchObject({ name: "AbortError" });
     expect(new Set(seen)).toEqual(new Set([undefined]));
   });
 });
