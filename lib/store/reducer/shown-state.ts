@@ -88,7 +88,7 @@ export class ShownState<S> {
 }
 
 /** After an `up`, states are held back for so many times its duration. */
-const REST_FACTOR = 12;
+const REST_FACTOR = 16;
 /** A calm time pays for this much of a rest, so a cheap `up` causes none. */
 const CREDIT_MS = 300;
 /** A longer rest would be due to a paused process. */
