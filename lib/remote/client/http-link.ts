@@ -1,4 +1,4 @@
-import { defer, Observable, type Subscriber } from "rxjs";
+import { defer, noop, Observable, type Subscriber } from "rxjs";
 import { withoutContext } from "../../base/async-context.js";
 import { toBase64 } from "../../base/base64.js";
 import { Interruption } from "../../base/call.js";
@@ -107,6 +107,7 @@ export class HttpLink implements Link {
     if (type === "dispatch")
       return (call.isRepeat === true ? this.#repeats : this.#actions).add(call, signal, onLife, identity);
     if (type === "wait") return this.#wait(call, signal, identity);
+    if (type === "open") return this.#callInLine(call, signal, onLife ?? noop, identity);
     return (
       this.#batcherOf(call)?.add(call, signal, onLife, identity) ?? this.#callAlone(call, signal, onLife, identity)
     );
@@ -147,14 +148,17 @@ export class HttpLink implements Link {
     return (await this.#post([call], signal, onLife, identity))[0] as Answer; // `answersIn` checks the number of answers
   }
 
+  async #callInLine(call: Call, signal: CallSignal, onLife: () => void, identity?: Identity): Promise<Answer> {
+    return (await this.#sendInLine([call], signal, onLife, identity))[0] as Answer;
+  }
+
   /** A member takes one read in a request. Equal ones share it, because they have all begun before it. */
   #postReads(...[calls, ...request]: Parameters<Send>): Promise<Answer[]> {
     const timeoutMs = Math.max(...calls.map((call) => call.timeoutMs));
     const sent: { readonly call: Call; readonly answer: Promise<Answer> }[] = [];
     const answerOf = (call: Call): Promise<Answer> => {
       let equal = sent.find((each) => isEqual(each.call, call, 0));
-      if (equal === undefined)
-        sent.push((equal = { call, answer: this.#sendInLine([call], ...request).then(([only]) => only as Answer) }));
+      if (equal === undefined) sent.push((equal = { call, answer: this.#callInLine(call, ...request) }));
       return equal.answer;
     };
     return Promise.all(calls.map((call) => answerOf({ ...call, timeoutMs })));

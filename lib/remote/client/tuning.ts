@@ -22,7 +22,7 @@ export const UPKEEP_MS = 2_000;
 export const FIRST_QUERY_REQUESTS = 4;
 export const FURTHER_QUERY_REQUESTS = 24;
 export const FURTHER_QUERY_REQUESTS_IN_PAGE = 6;
-/** The reads, queries and hellos of all users that may be under way, and for how long each counts. Node.js keeps as many idle connections. */
+/** The reads, queries, hellos and openings of sessions of all users that may be under way, and for how long each counts. Node.js keeps as many idle connections. */
 export const PLACES_IN_LINE = 256;
 export const PLACE_MS = 1_000;
 /** The requests that the actions of one batch have side by side if their credentials differ. */

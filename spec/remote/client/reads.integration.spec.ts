@@ -2,6 +2,7 @@ import type { RequestListener } from "node:http";
 import { Random } from "../../../lib/core/random.js";
 import { TimeoutError } from "../../../lib/index.js";
 import { storeHandler } from "../../../lib/ops/http/index.js";
+import { HttpLink } from "../../../lib/remote/client/http-link.js";
 import { connect } from "../../../lib/remote/client/index.js";
 import { RequestLine } from "../../../lib/remote/client/request-line.js";
 import { openTestStores } from "../../../lib/testing/index.js";
@@ -29,7 +30,7 @@ async function open(ids = ["a"]) {
     storeHandler(cluster.member(id), {
       authorize({ headers }) {
         const user = headers.authorization?.slice("Bearer ".length) ?? "";
-        return { user, queries: ["owners"], view: (state) => world.viewOf(state, user) };
+        return { user, allow: true, queries: ["owners"], view: (state) => world.viewOf(state, user) };
       },
     });
   const world = {
@@ -216,3 +217,15 @@ test.each(["read", "query"])(
     expect(new Set(inLine.mock.contexts).size).toBe(1);
   },
 );
+
+test("the first action of a user waits in that line to open its session", async () => {
+  const world = await open();
+  const store = await world.connect({ state: false });
+  const inLine = jest.spyOn(RequestLine.prototype, "run");
+  const call = jest.spyOn(HttpLink.prototype, "call");
+  cleanUps.push(() => jest.restoreAllMocks());
+  await store.dispatch(["bob", "new"], { token: "bob" });
+  const types = call.mock.calls.map(([{ type }]) => type).filter((type) => type !== "dispatch");
+  expect(types).toContain("open");
+  expect(inLine).toHaveBeenCalledTimes(types.length);
+});
