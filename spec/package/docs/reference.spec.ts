@@ -111,7 +111,7 @@ it("every example that subscribes has an error handler, so that a failed node do
   );
   expect(calls.length).toBeGreaterThan(0);
   // A Subject passes the error on to its own subscribers.
-  const subjects = [...allText.matchAll(/const (\w+) = new (?:\w*Subject|Broadcast)\b/g)].map(([, name]) => name);
+  const subjects = [...allText.matchAll(/const (\w+) = new \w*(?:Subject|Broadcast)\b/g)].map(([, name]) => name);
   const isHandled = (call: string): boolean =>
     call.includes("error:") || subjects.some((name) => call === `.subscribe(${name});`);
   expect(calls.filter((call) => !isHandled(call))).toEqual([]);
