@@ -1,6 +1,7 @@
 import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 import { openTestStores } from "../../lib/testing/index.js";
+import { eventually } from "../support/eventually.js";
 
 setFlagsFromString("--expose-gc");
 const collectGarbage = runInNewContext("gc") as () => void;
@@ -16,8 +17,8 @@ describe("a stopped client of a test cluster", () => {
       return new WeakRef(client);
     };
     const clients = [await useClient(), await useClient()];
-    await new Promise((resolve) => setImmediate(resolve)); // a WeakRef holds its target until the end of the task
-    collectGarbage();
+    // Work that is under way may hold a client for a moment, and a WeakRef holds its target until the end of the task.
+    await eventually(() => (collectGarbage(), clients.every((client) => client.deref() === undefined)));
     expect(clients.map((client) => client.deref() === undefined)).toEqual([true, true]);
   });
 
