@@ -50,7 +50,7 @@ export async function soak(stage: Stage): Promise<void> {
   await checkService(stage, service);
 }
 
-/** The CPU time of an order under both loads of the headline. Each release runs the example that it has shipped. */
+/** The rate and the CPU time of orders under both loads of the headline. Each release runs its own example. */
 export async function orderCost(stage: Stage): Promise<void> {
   const { rate, rounds, seconds, warmUpSeconds } = stage.setting;
   const start = async (name: string, build?: string) => {
@@ -65,20 +65,33 @@ export async function orderCost(stage: Stage): Promise<void> {
       service.startArrivals(rate, COST_FACTOR * seconds).then(() => service.finishArrivals()),
   };
   for (const [load, run] of Object.entries(loads)) {
-    const costsMs = new Map(all.map(({ service }) => [service, [] as number[]]));
+    const turns = new Map(all.map(({ service }) => [service, [] as Turn[]]));
     for (let round = 0; round < rounds; round += 1)
       for (const { service } of rotated(all, round)) {
         const before = await service.sample();
         await run(service);
-        const { cpuMs, members } = await service.sample();
-        costsMs.get(service)?.push((cpuMs - before.cpuMs) / members.flatMap((each) => each.acknowledged).length);
+        turns.get(service)?.push(turnBetween(before, await service.sample()));
       }
-    const [own = NaN, ...others] = [...costsMs.values()].map(median);
+    const medians = (key: keyof Turn): number[] =>
+      [...turns.values()].map((own) => median(own.map((turn) => turn[key])));
+    const names = all.map(({ name }) => name).join(" / ");
+    stage.report.figure(`orders with ${load}: ${names}`, medians("perSecond"), "a second");
+    const [own = NaN, ...others] = medians("costMs");
     const title = `CPU time of an order with ${load}`;
-    stage.report.figure(`${title}: ${all.map(({ name }) => name).join(" / ")}`, [own, ...others], "ms");
+    stage.report.figure(`${title}: ${names}`, [own, ...others], "ms");
     const ratios = others.map((other) => own / other);
     stage.report.budget(`${title}, relative to the other build`, ratios, { atMost: ratios.map(() => 0.85) });
   }
+}
+
+interface Turn {
+  readonly perSecond: number;
+  readonly costMs: number;
+}
+
+function turnBetween(before: Sample, { atMs, cpuMs, members }: Sample): Turn {
+  const orders = members.flatMap((member) => member.acknowledged).length;
+  return { perSecond: (1000 * orders) / (atMs - before.atMs), costMs: (cpuMs - before.cpuMs) / orders };
 }
 
 /** An interrupted run doesn't wait for this. */
