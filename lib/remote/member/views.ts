@@ -1,6 +1,7 @@
 import { CommandTooLargeError, EncodingError } from "../../base/errors.js";
 import { deltaOf, type Signature } from "../../base/codec/delta.js";
 import { encodeCommand, viewCodec } from "../../base/codec/index.js";
+import { kindOfCopied } from "../../base/codec/plain-data.js";
 import type { LogIndex } from "../../core/entry.js";
 import { newSecret, secureRandom } from "../../store/coordination/clock-and-random.js";
 import type { ReadSet } from "../../store/queries/table-versions.js";
@@ -48,7 +49,7 @@ export class Views {
   /** By the new value, then by the previous one. */
   private updates = new Map<unknown, Map<unknown, Update>>();
   private keptBytes = 0;
-  /** By each frozen view that has been encoded whole, and by its frames. */
+  /** By each view that can't change and has been encoded whole, and by its frames. */
   private readonly labels = new WeakMap<object, { readonly tag: string; readonly maxBytes: number }>();
   private readonly tagPrefix = newSecret(secureRandom).slice(0, 20);
   private tagCount = 0;
@@ -150,9 +151,12 @@ export class Views {
     const { index } = this;
     if (previous === NOTHING) {
       const isFrozen = typeof value === "object" && value !== null && Object.isFrozen(value);
-      const tag = this.labels.get(value as object)?.tag ?? `${this.tagPrefix}${(this.tagCount += 1)}`;
+      const known = this.labels.get(value as object)?.tag;
+      const tag = known ?? `${this.tagPrefix}${(this.tagCount += 1)}`;
       const frame = this.encode({ type: "view", index, ...(isFrozen && { tag }), view: value } satisfies Frame);
-      if (isFrozen) for (const key of [value, frame]) this.labels.set(key, { tag, maxBytes: frame.length });
+      // Only after the encoding, which bounds the size and the depth of the view.
+      if (isFrozen && (known !== undefined || isDeeplyFrozen(value)))
+        for (const key of [value, frame]) this.labels.set(key, { tag, maxBytes: frame.length });
       return { value, frame, maxBytes: frame.length, isEmpty: false };
     }
     const patch = memberPatchBetween(previous.value, value, this.known);
@@ -186,4 +190,16 @@ export class Views {
       );
     }
   }
+}
+
+/** A getter can give another value each time. Dates and bytes can't be frozen, and count as constant, as in a state. */
+function isDeeplyFrozen(value: unknown): boolean {
+  const kind = kindOfCopied(value);
+  if (kind !== "array" && kind !== "object") return true;
+  if (!Object.isFrozen(value)) return false;
+  if (kind === "array") return (value as unknown[]).every(isDeeplyFrozen);
+  return Object.keys(value as object).every((key) => {
+    const field = Object.getOwnPropertyDescriptor(value, key);
+    return field?.get === undefined && isDeeplyFrozen(field?.value);
+  });
 }

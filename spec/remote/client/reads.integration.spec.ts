@@ -134,14 +134,27 @@ describe("a read", () => {
     expect(world.answers.map((bytes) => bytes < 4_000)).toEqual([true, true, true]);
   });
 
-  it("sees a change of a view that is the same object, but not frozen", async () => {
+  it.each([
+    ["is not frozen", (list: string[]) => ({ list })],
+    ["has a part that is not frozen", (list: string[]) => Object.freeze({ list })],
+    [
+      "has a getter",
+      (list: string[]) =>
+        Object.freeze({
+          get list() {
+            return Object.freeze([...list]);
+          },
+        }),
+    ],
+  ])("sees a change of a view that is the same object, but %s", async (_, viewOf) => {
     const world = await open();
     const scratch = ["one"];
-    world.viewOf = () => scratch;
+    const view = viewOf(scratch);
+    world.viewOf = () => view;
     const store = await world.connect({ state: false });
     await store.read();
     scratch.push("two");
-    expect(await store.read()).toEqual(["one", "two"]);
+    expect(await store.read()).toEqual({ list: ["one", "two"] });
   });
 
   it("shares no request that has begun before it", async () => {
