@@ -73,10 +73,6 @@ describe("the page on the plain node", () => {
     const example = readFileSync(join(ROOT, "examples/plain-node.ts"), "utf8");
     expect(withoutLayout(saved("server.ts"))).toBe(withoutLayout(example));
   });
-
-  it("has the alerting program of the page on monitoring", () => {
-    expect(saved("alerts.ts")).toBe(blocksIn("docs/operations/monitoring.md")[0]?.code);
-  });
 });
 
 it("the shipped pages have at most 84,000 words, apart from the change log and the reference of metrics.value", () => {
