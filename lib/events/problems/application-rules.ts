@@ -11,7 +11,7 @@ export const APPLICATION_PROBLEMS = {
     message: "Slow SQL has recently blocked <node>, and calls wait behind such SQL.",
     nextStep: "Find it in the warning RXRAFT_SLOW_STATEMENT of <node>, and add an index or split the work.",
     about:
-      "One statement or transaction has [blocked the member](sql.md#slow-transactions) for 2 seconds or more. Migrations, and the replay at a start, don't count. `RXRAFT_SLOW_STATEMENT` comes from 500 ms on.",
+      "One statement or transaction has [blocked the member](sql.md#slow-transactions) for 2 seconds or more. `RXRAFT_SLOW_STATEMENT` comes from 500 ms on.",
     lastsMs: 300_000,
     blocksCalls: true,
   },
@@ -53,7 +53,7 @@ export const APPLICATION_PROBLEMS = {
     message: 'The job "<job>" keeps failing on <node>, or has given up a slot.',
     nextStep: "Read its error in the event JobEnded or in the log of <node>, and remove the cause.",
     about:
-      "Three runs in a row of [a job or a schedule](../guides/jobs-and-schedules.md) have failed on this member. The problem ends when a run succeeds, or the job moves or is stopped. With `whileLeader` and `whileHolding`, a run that lasts a minute counts as a success. Errors that go to a job's subscriber don't count, nor do the jobs of clients.",
+      "Three runs in a row of [a job or a schedule](../guides/jobs-and-schedules.md) have failed on this member. Errors that go to a job's subscriber don't count, nor do the jobs of clients.",
   },
   slotOverdue: {
     severity: "warning",
@@ -73,8 +73,7 @@ export const APPLICATION_PROBLEMS = {
     title: "Near a limit",
     message: "The cluster is near its limit of lock claims, schedules, sessions, idempotency keys or timers.",
     nextStep: "See which in the event TablesCounted, and let the application keep fewer of them.",
-    about:
-      "It begins when one of these is above 80 % of [its limit](limits.md#locks-and-schedules), and ends when all are at 75 % or less.",
+    about: "It begins when one of these is above 80 % of [its limit](limits.md#locks-and-schedules).",
     find: judgeTables,
     on: { TablesCounted: (_, metrics) => judgeTables(metrics) },
   },
@@ -86,7 +85,7 @@ export const APPLICATION_PROBLEMS = {
       "The idempotency keys of the last hour take about half of their limit or more. At the limit, writes with a new key are refused.",
     nextStep: "Use shorter or fewer keys.",
     about:
-      "The warning comes this early because nothing frees a key before its hour has passed. The problem ends below 47 % of [the limit](limits.md#sessions-and-idempotency-keys).",
+      "The warning comes so long before [the limit](limits.md#sessions-and-idempotency-keys) because nothing frees a key before its hour has passed.",
   },
   quotaNearLimit: {
     severity: "warning",
@@ -94,7 +93,7 @@ export const APPLICATION_PROBLEMS = {
     title: "The store is nearly full",
     message: "The key-value store is near or at the quota of <node>, beyond which puts are refused.",
     nextStep: "Delete keys, or restart the members with more memory and a higher --quota-mib.",
-    about: "It begins above 80 % of [the quota](../operations/key-value-service.md#the-quota), and ends at 75 %.",
+    about: "It begins above 80 % of [the quota](../operations/key-value-service.md#the-quota).",
   },
 } satisfies Record<string, Rule>;
 

@@ -37,7 +37,7 @@ export const CLUSTER_PROBLEMS = {
     message: "The state machine of <node> doesn't finish applying its entries.",
     nextStep: "Find what its `apply` or `snapshot` waits for, and restart <node>.",
     about:
-      "One call of `apply` has lasted for 45 seconds, with its wait for a snapshot. Or calls of `apply` have taken several seconds each for that long, while writes or reads time out. The member is then unfit, so a leader hands over if another voter is quick.",
+      "For 45 seconds, `apply` has hung, has waited for a snapshot, or has been so slow that calls time out. The member is then unfit.",
     unready: whileUnfit,
     blocksCalls: true,
     stopsCalls: true,
@@ -96,8 +96,7 @@ export const CLUSTER_PROBLEMS = {
     message: "The cluster was restored or recovered, and refuses writes while <members> could go on as the old one.",
     nextStep:
       "Stop all of them, and start them with empty directories. If one is gone for good, run `rxraft member remove`.",
-    about:
-      "`twoClusters` replaces it. See [After a recovery or a restore](../operations/backup-and-recovery.md#after-a-recovery-or-a-restore).",
+    about: "See [After a recovery or a restore](../operations/backup-and-recovery.md#after-a-recovery-or-a-restore).",
     find: ({ membership, role, foreignPeers }) => {
       const members = awaitedMembers(membership.effective).join(", ");
       return role === "leader" && !foreignPeers && members !== "" && [{ members }];
@@ -111,7 +110,7 @@ export const CLUSTER_PROBLEMS = {
     message: "The application of <member> hangs, although its node still answers the leader <node>.",
     nextStep: "Restart <member>, and find what has blocked its event loop.",
     about:
-      "The leader notices a hang within about a minute. If the state machine has no `comparable`, only [watchers from outside](../operations/monitoring.md#alert-on-problems) notice it. If only the leader's has one, a paused member is listed too.",
+      "The leader notices a hang within about a minute. If the state machine has no `comparable`, only [watchers from outside](../operations/monitoring.md#alert-on-problems) notice it.",
     stopsCalls: true,
   },
   memberBehind: {
@@ -122,7 +121,7 @@ export const CLUSTER_PROBLEMS = {
     message: "<member> <trouble> its leader <node>, so its state is old and its calls may fail.",
     nextStep: "Check that <member> runs and doesn't hang. Then check its disk, and the network between it and <node>.",
     about:
-      "The leader lists a member that has been silent for 30 seconds, or over 5 seconds behind for that long. These times grow with election timeouts above 5 seconds. See [A member falls behind](../operations/troubleshooting.md#a-member-falls-behind).",
+      "The leader lists a member that has been silent for 30 seconds, or over 5 seconds behind for that long. See [A member falls behind](../operations/troubleshooting.md#a-member-falls-behind).",
     stopsCalls: true,
     costsVote: true,
   },
@@ -134,7 +133,7 @@ export const CLUSTER_PROBLEMS = {
     message: "<node> can't reach <member>.",
     nextStep: "Start <member>, or check its address and the network.",
     about:
-      "Alerts and the cluster's list add [the reason](../operations/troubleshooting.md#members-cant-connect) from `metrics.unreachable`. Watchers also list this problem for a member that they can't ask.",
+      "Alerts and the cluster's list add [the reason](../operations/troubleshooting.md#members-cant-connect) from `metrics.unreachable`.",
     find: (m) => {
       const members = Object.keys(m.unreachable).filter((id) => !m.foreignPeers?.includes(id));
       return members.length > 0 && !m.isRemoved && members.map((member) => ({ member }));
@@ -147,8 +146,7 @@ export const CLUSTER_PROBLEMS = {
     title: "A member can't reach the leader",
     message: "<node> has no leader, so its writes fail.",
     nextStep: "Start the voters that are down, with their data, and check the network between them and <node>.",
-    about:
-      "It replaces `leaderUnknown` after at least three election timeouts. See [There is no leader](../operations/troubleshooting.md#there-is-no-leader).",
+    about: "See [There is no leader](../operations/troubleshooting.md#there-is-no-leader).",
     afterMs: 10_000,
     find: (m) => (lacksLeader(m) && isInCluster(m) ? undefined : false),
     unready: () => NO_LEADER,
@@ -161,8 +159,7 @@ export const CLUSTER_PROBLEMS = {
     message: "Every member is down, doesn't answer, or fails its calls.",
     nextStep:
       "Follow the steps of the other problems. If no member answers, check that they run and that you can reach them.",
-    about:
-      "Only `watchCluster`, `rxraft status` and the dashboard list it; no member does, so the gauge lacks it. Calls fail on a member with `applyStalled`, `memberHung`, `memberBehind`, or a `callsFailing` without `isPartial`. The watch waits until a member has been down for 10 seconds; the other two don't.",
+    about: "Only `watchCluster`, `rxraft status` and the dashboard list it. No member does, so the gauge lacks it.",
     isJoined: true,
   },
   leaderUnknown: {
@@ -213,7 +210,7 @@ export const CLUSTER_PROBLEMS = {
     message: "The <calls> of <node> keep failing<exception>: <cause>.",
     nextStep: "Follow the steps of the other problems first. If there are none, remove the cause that this one names.",
     about:
-      "For a minute, most of the member's writes or linearizable reads have timed out, or were refused by rxraft. The refusals of an overload count only if no call succeeds. Calls that are over two minutes apart don't add up. `<cause>` is the diagnosis of the last one. `<exception>` and `isPartial` say that writes, or some of the failing kind, still succeed. The problem ends once calls succeed for 15 seconds, or two in three do for longer, and 45 seconds after the last failure. Aborts, refusals by your application, waits for locks, and a few calls with a tiny time limit don't count. It doesn't make the member unready. See [Calls time out](../operations/troubleshooting.md#calls-time-out-or-are-refused).",
+      "For a minute, most of the member's writes or linearizable reads have timed out, or were refused by rxraft. `<cause>` is the diagnosis of the last one, and `<exception>` says which calls still succeed. Aborts, refusals by your application, and waits for locks don't count. The problem doesn't make the member unready. See [Calls time out](../operations/troubleshooting.md#calls-time-out-or-are-refused).",
     lastsMs: CALLS_FAILING_MS,
     stopsCalls: true,
   },

@@ -45,7 +45,7 @@ export const DISK_PROBLEMS = {
     message: "The disk of <node> is full.",
     nextStep: "Enlarge the volume, or delete other programs' files from it. Never delete files in the data directory.",
     about:
-      "The member has no space for its log, or for applying it to its SQLite database. Deleting rows doesn't help, because that is a write too. See [A full disk](../operations/disks.md#a-full-disk).",
+      "Deleting rows doesn't help, because that is a write too. See [A full disk](../operations/disks.md#a-full-disk).",
     find: (m) => m.unfitReason === "storageFull" || isLogFull(m) || m.storage?.isApplyBlocked === true,
     unready: whileUnfit,
     blocksCalls: true,
@@ -81,7 +81,6 @@ export const DISK_PROBLEMS = {
     title: "A snapshot has failed",
     message: "<node> could not save its latest snapshot, so its log keeps growing.",
     nextStep: "Remove the cause that its event `SnapshotFailed` names, and run `rxraft snapshot`.",
-    about: "It lasts until the member has saved or installed a snapshot.",
     on: {
       SnapshotFailed: ({ blocksCompaction }) => blocksCompaction === true || undefined,
       SnapshotSaved: () => false,

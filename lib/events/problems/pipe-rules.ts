@@ -49,8 +49,7 @@ export const PIPE_PROBLEMS = {
     title: "A pipe loses transitions",
     message: 'The pipe "<pipe>" has lost transitions, because its backlog has exceeded its bound.',
     nextStep: "Repair the receiver or raise maxBacklogBytes. Then bring the receiver up to date from a query.",
-    about:
-      "The consumer gets [one value for the gap](../guides/following-changes.md#gaps). The problem ends once the pipe is no longer behind and has lost nothing for a minute, or with a reset.",
+    about: "The consumer gets [one value for the gap](../guides/following-changes.md#gaps).",
     warning: "RXRAFT_PIPE_OVERFLOW",
   },
   pipeBehind: {
@@ -61,7 +60,7 @@ export const PIPE_PROBLEMS = {
     message: 'The backlog of the pipe "<pipe>" has reached half of its bound.',
     nextStep:
       "Repair the receiver, or raise maxBatch or maxBacklogBytes. If the pipe is retired, run `rxraft reset-pipe <name>`.",
-    about: "It ends when [the backlog](../guides/following-changes.md#the-backlog) is below a quarter.",
+    about: "See [The backlog](../guides/following-changes.md#the-backlog).",
     find: (metrics) =>
       pipesWhere(metrics, (pipe) =>
         isBehind(
@@ -79,7 +78,7 @@ export const PIPE_PROBLEMS = {
     nextStep:
       "If the receiver is slow, speed it up or raise maxBatch. If one transition keeps crashing the process, find its id in `rxraft status`, and run `rxraft skip-transition`.",
     about:
-      "The oldest transition of [the backlog](../guides/following-changes.md#the-backlog) has waited for 15 minutes, whatever the cause. The problem ends below 10 minutes.",
+      "The oldest transition of [the backlog](../guides/following-changes.md#the-backlog) has waited for 15 minutes, whatever the cause.",
   },
   pipeWaits: {
     severity: "warning",

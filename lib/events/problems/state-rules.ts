@@ -23,7 +23,7 @@ export const STATE_PROBLEMS = {
     nextStep:
       "If it waits for members, start each with this release and the unchanged program, or remove one that is gone for good. Otherwise make the change that the message names, stop all members, and start them again.",
     about:
-      "A cluster [from an earlier release](../operations/upgrading.md#from-an-earlier-release) needs every member for its upgrade, also each learner. Until then, this member writes nothing that the others could misread. A member with a database may answer no queries either. An earlier database may also [need a migration](../operations/upgrading.md#if-the-database-needs-a-migration).",
+      "See [If an old member still runs](../operations/upgrading.md#if-an-old-member-still-runs), and [If the database needs a migration](../operations/upgrading.md#if-the-database-needs-a-migration).",
     afterMs: 5_000,
     blocksCalls: true,
   },
@@ -60,7 +60,7 @@ export const STATE_PROBLEMS = {
     nextStep:
       "Stop the rollout, restart <members> with the old code, and ship the edit as a migration. If you want the new state instead, copy the data directories, start each member with `compare: { strict: false }`, and if they are equal, call takeSnapshot() on each.",
     about:
-      "It lasts until those members are back with the old state, have taken a snapshot, or are removed. See [The state has changed after a restart](../operations/troubleshooting.md#the-state-has-changed-after-a-restart).",
+      "See [The state has changed after a restart](../operations/troubleshooting.md#the-state-has-changed-after-a-restart).",
     find: ({ comparison }) =>
       comparison && comparison.changedReplays.length > 0 ? [{ members: comparison.changedReplays.join(", ") }] : false,
   },
@@ -102,7 +102,7 @@ export const STATE_PROBLEMS = {
     nextStep:
       "Give all members the same better-sqlite3 and rxraft, and then run `rxraft compare`. `rxraft status` says whether to stop the writes meanwhile. Back up a member before you replace it.",
     about:
-      "`metrics.sqliteConflict` has the details. The problem lasts until the versions are equal, and no member lacks a write because of them. See [Upgrade better-sqlite3](../operations/upgrading.md#upgrade-better-sqlite3).",
+      "`metrics.sqliteConflict` has the details. See [Upgrade better-sqlite3](../operations/upgrading.md#upgrade-better-sqlite3).",
     find: (m) => typeof m.sqliteConflict === "string",
   },
   statesUnchecked: {
@@ -112,8 +112,7 @@ export const STATE_PROBLEMS = {
     message: "The comparison of the state of <node> keeps failing, so a difference would go unnoticed.",
     nextStep:
       "Run `rxraft compare`, which says why. If <node> gives no answer, or the leader keeps changing, lower the load. If it can't show its state, give it `comparable`, or `compare: false`.",
-    about:
-      "Three [comparisons](../about/design.md#comparing-states) in a row have left this running member out, or were cut short by a change of leader.",
+    about: "See [Comparing states](../about/design.md#comparing-states).",
     afterMs: 600_000,
     find: (m) => (m.isOutdated || m.isRemoved ? false : undefined),
   },

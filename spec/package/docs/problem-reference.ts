@@ -36,7 +36,7 @@ function sectionOf([code, rule]: [string, Rule]): string[] {
   const isSubjectImplied = subject === "node" || message.includes(`<${subject}>`);
   const facts = [
     !isSubjectImplied && `Subject: ${subject === "cluster" ? "`cluster`" : `the ${subject}`}.`,
-    afterMs !== undefined && `The problem is listed once it has lasted for ${duration(afterMs)}.`,
+    afterMs !== undefined && `The problem is listed after ${duration(afterMs)}.`,
     lastsMs !== undefined && `The problem ends ${duration(lastsMs)} after it has last occurred.`,
   ].filter((fact) => fact !== false);
   return [
