@@ -1,6 +1,7 @@
 import { decodeConfiguration, quorumReached } from "./configuration.js";
 import { type Entries, withEntries } from "./entries.js";
 import type { LogIndex } from "./entry.js";
+import type { EventBodies } from "./events.js";
 import { invariant } from "./invariant.js";
 import { withMove } from "./move.js";
 import { adoptConfiguration, revertConfigurations } from "./reconfiguration.js";
@@ -29,7 +30,7 @@ export function commitByCounting(raft: RaftState, leadership: LeaderState): void
   }
   // A quorum of followers can commit an entry before the leader has written it to its own disk. The entry must stay in
   // memory until that write completes, so it keeps counting towards `maxUncommittedBytes`.
-  releaseUncommitted(leadership, Math.min(raft.commitIndex, raft.durability.persistedIndex));
+  leadership.uncommitted.release(Math.min(raft.commitIndex, raft.durability.persistedIndex));
 }
 
 /** Raises the commit index; never lowers it. */
@@ -40,13 +41,6 @@ export function advanceCommit(raft: RaftState, index: LogIndex): void {
   raft.emit({ type: "CommitAdvanced", term: raft.term, from, to: plainLogId(raft.log.idAt(index)) });
   const membership = raft.membership.commit(index);
   if (membership !== null) raft.emit({ type: "MembershipCommitted", term: raft.term, ...membership });
-}
-
-function releaseUncommitted(leadership: LeaderState, index: LogIndex): void {
-  const { uncommitted } = leadership;
-  while ((uncommitted.first?.through ?? Infinity) <= index) {
-    leadership.uncommittedBytes -= uncommitted.shift()?.bytes ?? 0;
-  }
 }
 
 /**
@@ -91,6 +85,13 @@ export function appendEntries(raft: RaftState, entries: Entries): void {
   for (const run of entries.runs)
     if (run.kind === "configuration")
       adoptConfiguration(raft, run.index, withMove(decodeConfiguration(run.payloadAt(0)), raft.move));
+}
+
+/** Reports the entries that `appendEntries` has just added. */
+export function reportAppended(raft: RaftState, entries: Entries, origin: EventBodies["LatestLog"]["origin"]): void {
+  const { firstIndex: first, length: count, payloadBytes: bytes } = entries;
+  const logId = plainLogId(raft.log.last);
+  raft.emit({ type: "LatestLog", term: raft.term, logId, first, count, bytes, checksum: entries.checksum(), origin });
 }
 
 /**

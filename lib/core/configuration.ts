@@ -118,7 +118,6 @@ export function incarnationOf({ identity }: Configuration, id: NodeId): Incarnat
   return typeof listed === "number" ? listed : 0; // the id "constructor" would find an inherited function
 }
 
-/** True if this node is the only voter. */
 export function isOnlyVoter({ voters, votersOutgoing }: Configuration, id: NodeId): boolean {
   return voters.length === 1 && voters[0] === id && votersOutgoing.length === 0;
 }
@@ -313,6 +312,11 @@ export function voteResult(configuration: Configuration, voteOf: (id: NodeId) =>
     configuration.votersOutgoing.length === 0 ? "won" : majorityVote(configuration.votersOutgoing, voteOf);
   if (incoming === "lost" || outgoing === "lost") return "lost";
   return incoming === "won" && outgoing === "won" ? "won" : "pending";
+}
+
+/** True if these servers could win an election. */
+export function isQuorum(configuration: Configuration, ids: readonly NodeId[]): boolean {
+  return voteResult(configuration, (id) => ids.includes(id)) === "won";
 }
 
 function majorityVote(voters: readonly NodeId[], voteOf: (id: NodeId) => boolean | undefined): VoteResult {

@@ -39,7 +39,6 @@ export class Durability {
   /** Messages that wait for term and vote to be durable. */
   #held: HeldMessage[] = [];
 
-  /** Starts from the state that storage recovered. */
   restore(hardState: HardState, last: LogIndex): void {
     this.persistedTerm = hardState.term;
     this.persistedVote = hardState.votedFor;

@@ -1,5 +1,5 @@
 import { lacksCommitted } from "./commit-hints.js";
-import { type Configuration, isVoter, priorityOf, voteResult } from "./configuration.js";
+import { type Configuration, isVoter, priorityOf, type VoteResult, voteResult } from "./configuration.js";
 import { isAtLeastAsUpToDate, type LogId, type NodeId } from "./entry.js";
 import type { RoleChangeReason, VoteRejection } from "./events.js";
 import { askIfRemoved, introduce, isOutsider } from "./identity.js";
@@ -152,7 +152,6 @@ function askAgainSoon(raft: RaftState): void {
   raft.electionDeadline = raft.now + raft.electionTimeoutMs;
 }
 
-/** Pauses or resumes this server's elections, for maintenance. */
 export function handlePauseElections(raft: RaftState, paused: boolean): void {
   if (raft.electionsPaused === paused) return;
   raft.electionsPaused = paused;
@@ -251,7 +250,7 @@ function concludePreVote(raft: RaftState, votes: ReadonlyMap<NodeId, boolean>, t
  * No quorum elects a server that knows its own log to lack a committed entry. The server still asks for pre-votes,
  * because the answers tell it the current term, and whether it was removed.
  */
-function resultOf(raft: RaftState, votes: ReadonlyMap<NodeId, boolean>): ReturnType<typeof voteResult> {
+function resultOf(raft: RaftState, votes: ReadonlyMap<NodeId, boolean>): VoteResult {
   const result = voteResult(raft.configuration, (id) => votes.get(id));
   return result === "won" && lacksCommitted(raft, raft.persistedLast) ? "lost" : result;
 }

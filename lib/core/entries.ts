@@ -1,4 +1,4 @@
-import { type Entry, ENTRY_OVERHEAD_BYTES, type LogId, type LogIndex, type Term } from "./entry.js";
+import { type Entry, ENTRY_OVERHEAD_BYTES, type LogId, type LogIndex } from "./entry.js";
 import { Run } from "./run.js";
 
 /**
@@ -54,11 +54,6 @@ export class Entries {
 
   get payloadBytes(): number {
     return this.bytes - this.length * ENTRY_OVERHEAD_BYTES;
-  }
-
-  termAt(index: LogIndex): Term | undefined {
-    for (const run of this.runs) if (index <= run.lastIndex) return index >= run.index ? run.term : undefined;
-    return undefined;
   }
 
   /** The entries at the positions from `from` up to, but without, `to`. */

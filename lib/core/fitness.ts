@@ -47,7 +47,6 @@ export function noteLostFiles(raft: RaftState): void {
   raft.emit({ type: "NodeUnfit", term: raft.term, reason: "damaged", hasLostFiles: true });
 }
 
-/** Decides whether this server is fit, and reports a change. */
 export function judgeFitness(raft: RaftState): void {
   const { fitness, term } = raft;
   const reason = unfitReason(raft);

@@ -1,5 +1,5 @@
 import { AnotherPastError } from "./another-past.js";
-import { advanceCommit, appendEntries, truncateLog } from "./commit.js";
+import { advanceCommit, appendEntries, reportAppended, truncateLog } from "./commit.js";
 import { decodeConfiguration } from "./configuration.js";
 import { type Entries, entriesOf } from "./entries.js";
 import { type Entry, type LogId, type LogIndex, type NodeId, ORIGIN, type Term } from "./entry.js";
@@ -157,18 +157,7 @@ function appendNewEntries(raft: RaftState, from: NodeId, term: Term, entries: En
     appendEntries(raft, added);
   }
   if (fault !== null) rejectMessage(raft, from, fault);
-  if (added.length > 0) {
-    raft.emit({
-      type: "LatestLog",
-      term: raft.term,
-      logId: previous,
-      first,
-      count: added.length,
-      bytes: added.payloadBytes,
-      checksum: added.checksum(),
-      origin: "leader",
-    });
-  }
+  if (added.length > 0) reportAppended(raft, added, "leader");
   // Don't return the last index of this log: any entries after the accepted ones may differ from the leader's.
   return previous.index;
 }

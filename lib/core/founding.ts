@@ -1,7 +1,7 @@
-import { appendEntries } from "./commit.js";
+import { appendEntries, reportAppended } from "./commit.js";
 import { type Configuration, encodeConfiguration, isMember, membersOf } from "./configuration.js";
 import { Entries } from "./entries.js";
-import { type Entry, type Incarnation, type NodeId } from "./entry.js";
+import type { Entry, Incarnation, NodeId } from "./entry.js";
 import { hashOf, introduce } from "./identity.js";
 import { advanceTerm, setLeader } from "./roles.js";
 import type { RaftState } from "./state.js";
@@ -196,7 +196,6 @@ export function continueFounding(raft: RaftState, founding: Founding): void {
   for (const id of others) introduce(raft, id, true);
 }
 
-/** Reports why the founding is delayed, whenever the reason has changed. */
 function reportDelay(
   raft: RaftState,
   founding: Founding,
@@ -245,10 +244,7 @@ function found(raft: RaftState, { configuration, answers }: Founding): void {
   if (raft.term === 0) advanceTerm(raft, 1, null, "election");
   const entries = Entries.of([entry]);
   appendEntries(raft, entries);
-  const logId = { index: 1, term: 1 };
-  const bytes = entry.payload.length;
-  const checksum = entries.checksum();
-  raft.emit({ type: "LatestLog", term: raft.term, logId, first: 1, count: 1, bytes, checksum, origin: "membership" });
+  reportAppended(raft, entries, "membership");
   raft.emit({ type: "ClusterBootstrapped", term: raft.term, configuration: first });
   // Term 1 had no election, so don't count it as a failed one. Otherwise `waitForSlowDisks` would delay the campaign.
   raft.termsWithoutLeader = 0;

@@ -57,7 +57,6 @@ export function unjoinedAtStart({ configuration, id, incarnation }: RaftState): 
   return { answeredAt, reported: [], isAlone: true };
 }
 
-/** Notes that `peer` has answered from another history. */
 export function noteForeignPeer({ unjoined, now }: RaftState, peer: NodeId): void {
   if (unjoined?.answeredAt.has(peer) === true) unjoined.answeredAt.set(peer, now);
 }

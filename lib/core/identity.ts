@@ -47,7 +47,6 @@ function namesSender(type: string): boolean {
 /** Messages that only leaders send. */
 const FROM_LEADER: ReadonlySet<string> = new Set<RaftMessage["type"]>(["append", "heartbeat", "installSnapshot"]);
 
-/** The maximum number of servers for which `isNews` remembers the last report. */
 const MAX_REPORTED_SERVERS = 256;
 
 /** The reason why a message or a connection from another cluster is refused. */
@@ -131,7 +130,6 @@ function checkMembership(raft: RaftState, from: NodeId, message: RaftMessage): b
   return false;
 }
 
-/** True for a member of the configuration in force or of the committed configuration. */
 function isKnown({ membership: { effective, committed } }: RaftState, id: NodeId): boolean {
   return isMember(effective.configuration, id) || isMember(committed.configuration, id);
 }
@@ -189,7 +187,6 @@ export function isOutsider(raft: RaftState, id: NodeId): boolean {
   return !isKnown(raft, id) && hasWorkingLeader(raft);
 }
 
-/** Learns another server's history and incarnation. */
 export function handleIntroduction(raft: RaftState, from: NodeId, message: Introduction & MessageHeader): void {
   const { history = 0, incarnation = 0, founders, wantsReply, removedAt } = message;
   // A learner never campaigns, so without a leader this question is its only call (see `askIfRemoved`).

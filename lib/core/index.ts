@@ -1,33 +1,19 @@
 /** The deterministic Raft core, without I/O, clock or RxJS. Most applications use the entry point `rxraft` instead. */
-export {
-  type ClusterIdentity,
-  type Configuration,
-  type Membership,
-  type NodeInfo,
-  type Versions,
-} from "./configuration.js";
-export {
-  type Entry,
-  type EntryKind,
-  type Incarnation,
-  type LogId,
-  type LogIndex,
-  type NodeId,
-  type Term,
-} from "./entry.js";
-export {
-  type EventBodies,
-  type EventEnvelope,
-  type EventOf,
-  type EventType,
-  type LeadershipLossReason,
-  type RaftEvent,
-  type RaftEventBody,
-  type ReplicationState,
-  type Role,
-  type RoleChangeReason,
-  type UnfitReason,
-  type VoteRejection,
+export type { ClusterIdentity, Configuration, Membership, NodeInfo, Versions } from "./configuration.js";
+export type { Entry, EntryKind, Incarnation, LogId, LogIndex, NodeId, Term } from "./entry.js";
+export type {
+  EventBodies,
+  EventEnvelope,
+  EventOf,
+  EventType,
+  LeadershipLossReason,
+  RaftEvent,
+  RaftEventBody,
+  ReplicationState,
+  Role,
+  RoleChangeReason,
+  UnfitReason,
+  VoteRejection,
 } from "./events.js";
 export type { MembershipChange, NewNode } from "./membership.js";
 export type {

@@ -1,4 +1,4 @@
-import { appendEntries, commitByCounting } from "./commit.js";
+import { appendEntries, commitByCounting, reportAppended } from "./commit.js";
 import { incarnationOf, membersOf } from "./configuration.js";
 import { campaignAfterFailedTransfer } from "./election.js";
 import { Entries } from "./entries.js";
@@ -12,7 +12,7 @@ import { advanceMembership, changeDeadline, stepDownWhenRemoved } from "./reconf
 import { replicateToAll } from "./replication.js";
 import { enterRole, setLeader } from "./roles.js";
 import { Run } from "./run.js";
-import { LeaderState, plainLogId, type RaftState } from "./state.js";
+import { LeaderState, type RaftState } from "./state.js";
 import { advanceTransfer } from "./transfer.js";
 import type { ProposalOutcome, ProposeInput } from "./turn.js";
 
@@ -35,10 +35,7 @@ export function becomeLeader(raft: RaftState): void {
 /** Brings the peers in line with the configuration: starts replicating to new members, and drops removed ones. */
 export function syncPeers(raft: RaftState, leadership: LeaderState): void {
   const members = membersOf(raft.configuration).filter((id) => id !== raft.id);
-  for (const id of leadership.peers.keys()) {
-    if (members.includes(id)) continue;
-    stopReplication(raft, leadership, id, "removed");
-  }
+  for (const id of leadership.peers.keys()) if (!members.includes(id)) stopReplication(raft, leadership, id, "removed");
   for (const id of members) if (!leadership.peers.has(id)) startReplication(raft, leadership, id);
   updateLease(raft, leadership); // the lease depends on the set of voters, so it may now end earlier
 }
@@ -73,16 +70,10 @@ export function appendOwnEntries(
     raft.leadership === leadership,
     () => `this server would create entries in term ${raft.term} without leading it`,
   );
-  const first = raft.log.last.index + 1;
   appendEntries(raft, entries);
-  const logId = plainLogId(raft.log.last);
-  const size = entries.bytes;
-  leadership.uncommitted.push({ through: logId.index, bytes: size });
-  leadership.uncommittedBytes += size;
-  leadership.appendedBytes += size;
-  const { length: count, payloadBytes: bytes } = entries;
-  const checksum = entries.checksum();
-  raft.emit({ type: "LatestLog", term: raft.term, logId, first, count, bytes, checksum, origin });
+  leadership.uncommitted.add(raft.log.last.index, entries.bytes);
+  leadership.appendedBytes += entries.bytes;
+  reportAppended(raft, entries, origin);
 }
 
 /**
@@ -109,7 +100,7 @@ export function handlePropose(raft: RaftState, input: ProposeInput): void {
   }
   const first = raft.log.last.index + 1;
   const offered = Run.of(first, term, "command", payloads);
-  const { uncommittedBytes } = leadership;
+  const uncommittedBytes = leadership.uncommitted.bytes;
   const fitting = offered.countWithin(Math.max(0, raft.options.maxUncommittedBytes - uncommittedBytes));
   const accepted = uncommittedBytes === 0 ? Math.max(fitting, Math.min(1, offered.count)) : fitting;
   if (accepted > 0) {

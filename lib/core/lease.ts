@@ -222,7 +222,6 @@ export function checkQuorumDeadline(raft: RaftState, leadership: LeaderState): n
   return since + raft.options.electionTimeoutMinMs;
 }
 
-/** Records whether the lease holds, and reports a change. */
 export function setLease(raft: RaftState, leadership: LeaderState, valid: boolean): void {
   if (leadership.leaseValid === valid) return;
   leadership.leaseValid = valid;

@@ -46,7 +46,6 @@ export interface MembershipSteps {
 /** The configuration that a change leads to, or a sentence that says why the change can't be made. */
 export type Plan = { readonly target: Configuration } | { readonly refusal: string };
 
-/** Works out which configuration a change leads to, or why it is refused. */
 export function planChange(current: Configuration, change: MembershipChange): Plan {
   if (isJoint(current)) return { refusal: "another change is under way" };
   const shapeFault = shapeFaultOf(change);
@@ -204,7 +203,6 @@ export function afterJoint(joint: Configuration): Configuration {
   return onlyMembers({ ...joint, votersOutgoing: [] });
 }
 
-/** Removes the settings of all nodes that are not members. */
 function onlyMembers(configuration: Configuration): Configuration {
   const nodes: Record<NodeId, NodeInfo> = {};
   for (const id of membersOf(configuration)) nodes[id] = configuration.nodes[id] ?? { address: "" };

@@ -1,4 +1,5 @@
 import type { Incarnation, LogIndex, NodeId } from "./entry.js";
+import type { EventBodies } from "./events.js";
 import type { HeartbeatReply } from "./messages.js";
 import { Queue } from "./queue.js";
 
@@ -43,7 +44,7 @@ export class PeerProgress {
    */
   catchUp: { readonly target: LogIndex; readonly startedAt: number; readonly rounds: number } | null = null;
   /** The last reported reason why this learner is not promoted; null before the first report. */
-  heldBack: "slow" | "quorumOutOfTouch" | "olderFormat" | null = null;
+  heldBack: HeldBackReason | null = null;
   /** The round of heartbeats that was current when the peer acknowledged `match`. */
   matchRound = 0;
   /**
@@ -100,6 +101,8 @@ export class PeerProgress {
   }
 }
 
+export type HeldBackReason = EventBodies["LearnerHeldBack"]["reason"];
+
 /** How the leader replicates to a peer. */
 export type PeerState = Probing | Replicating | ReceivingSnapshot;
 
@@ -144,7 +147,7 @@ interface ReceivingSnapshot {
   readonly replacesState?: boolean;
 }
 
-/** The appends that the peer has not acknowledged, oldest first. The caller limits their number and total size. */
+/** Appends that wait for a peer or for a quorum, oldest first. The caller limits their number and total size. */
 export class Inflight {
   readonly #appends = new Queue<{ readonly through: LogIndex; readonly bytes: number }>();
   bytes = 0;

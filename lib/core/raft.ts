@@ -38,11 +38,10 @@ import type { CoreOptions } from "./options.js";
 import { handleChangeMembership, handleWithdrawChange, isNeededForChange } from "./reconfiguration.js";
 import {
   handleAppendRejected,
-  handleAppendReply,
   handleConnection,
   handleEntriesRead,
-  handleHeartbeatReply,
   handleReplaceState,
+  handleReply,
 } from "./replication.js";
 import { becomeFollower, setLeader } from "./roles.js";
 import {
@@ -50,7 +49,6 @@ import {
   handleCompact,
   handleInstallSnapshot,
   handleInstallSnapshotReply,
-  handleSnapshotAbandoned,
   handleSnapshotInstalled,
   handleSnapshotSaved,
   handleSnapshotSendEnded,
@@ -383,7 +381,8 @@ function step(raft: RaftState, input: Input): void {
     case "snapshotStaged":
       return handleSnapshotStaged(raft, input.last);
     case "snapshotAbandoned":
-      return handleSnapshotAbandoned(raft);
+      raft.restoring = null;
+      return;
     case "snapshotInstalled":
       return handleSnapshotInstalled(raft, input.snapshot);
     case "snapshotSendEnded":
@@ -447,13 +446,12 @@ function receive(raft: RaftState, from: NodeId, message: RaftMessage): void {
     case "append":
       return handleAppend(raft, from, message);
     case "appendReply":
-      return handleAppendReply(raft, from, message);
+    case "heartbeatReply":
+      return handleReply(raft, from, message);
     case "appendRejected":
       return handleAppendRejected(raft, from, message);
     case "heartbeat":
       return handleHeartbeat(raft, from, message);
-    case "heartbeatReply":
-      return handleHeartbeatReply(raft, from, message);
     case "installSnapshot":
       return handleInstallSnapshot(raft, from, message);
     case "installSnapshotReply":

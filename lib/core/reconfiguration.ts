@@ -20,7 +20,7 @@ import { invariant } from "./invariant.js";
 import { appendOwnEntries, syncPeers } from "./leader.js";
 import { afterJoint, jointOf, type Plan, planChange } from "./membership.js";
 import { isBeforeMove } from "./move.js";
-import type { PeerProgress } from "./progress.js";
+import type { HeldBackReason, PeerProgress } from "./progress.js";
 import { becomeFollower } from "./roles.js";
 import { type LeaderState, type RaftState, visibleRole } from "./state.js";
 import { bestSuccessor } from "./transfer.js";
@@ -30,7 +30,6 @@ import { hasAgreedFormat, raisedVersions, versionsOf, withVersions } from "./ver
 /** After this many slow attempts to catch up (see `promoteCaughtUp`), the leader emits `LearnerHeldBack`. */
 const SLOW_ROUNDS_BEFORE_REPORT = 10;
 
-/** The maximum number of queued membership changes. */
 const MAX_WAITING_CHANGES = 100;
 
 export const NOT_IN_TIME = "it was not completed in time";
@@ -405,13 +404,7 @@ function promote(raft: RaftState, leadership: LeaderState, learner: NodeId): voi
   raft.emit({ type: "LearnerPromoted", term: raft.term, learner, index: raft.log.last.index });
 }
 
-/** Reports why a learner is not promoted, whenever the reason changes. */
-function reportHeldBack(
-  raft: RaftState,
-  peer: PeerProgress,
-  reason: "slow" | "quorumOutOfTouch" | "olderFormat",
-  rounds: number,
-): void {
+function reportHeldBack(raft: RaftState, peer: PeerProgress, reason: HeldBackReason, rounds: number): void {
   if (peer.heldBack === reason) return;
   peer.heldBack = reason;
   raft.emit({ type: "LearnerHeldBack", term: raft.term, learner: peer.id, reason, rounds });

@@ -215,7 +215,6 @@ export function handleReplaceState(raft: RaftState, id: NodeId): void {
   raft.outbox.snapshotSends.push({ peer: id, atLeast: peer.next - 1 });
 }
 
-/** Emits an event if the peer's progress changed since the last event. */
 export function reportProgress(raft: RaftState, peer: PeerProgress): void {
   const { match, next, inFlight, reported } = peer;
   if (reported.match === match && reported.next === next && reported.inFlight === inFlight) return;
@@ -225,13 +224,16 @@ export function reportProgress(raft: RaftState, peer: PeerProgress): void {
   raft.emit({ type: "ReplicationProgressed", term: raft.term, peer: peer.id, matched: match, next, inFlight });
 }
 
-/** Records which entries a peer holds durably (§5.3). */
-export function handleAppendReply(raft: RaftState, from: NodeId, reply: AppendReply): void {
+/**
+ * Records that a peer still follows this leader, and whether it is willing to become leader. The reply to an append also
+ * says which entries the peer holds durably (§5.3).
+ */
+export function handleReply(raft: RaftState, from: NodeId, reply: AppendReply | HeartbeatReply): void {
   const sender = acceptReply(raft, from, reply);
   if (sender === null) return;
   sender.peer.recordFitness(reply, raft.now);
   recordPromise(raft, sender.leadership, sender.peer, reply);
-  acknowledge(raft, sender.leadership, sender.peer, reply.matched);
+  if (reply.type === "appendReply") acknowledge(raft, sender.leadership, sender.peer, reply.matched);
 }
 
 /**
@@ -261,14 +263,6 @@ export function handleAppendRejected(raft: RaftState, from: NodeId, reply: Appen
     const common = raft.log.findConflictByTerm(reply.hint.index, reply.hint.term);
     probe(raft, peer, Math.min(reply.rejected, common.index + 1));
   }
-}
-
-/** Records that a peer still follows this leader, and whether the peer is willing to become leader. */
-export function handleHeartbeatReply(raft: RaftState, from: NodeId, reply: HeartbeatReply): void {
-  const sender = acceptReply(raft, from, reply);
-  if (sender === null) return;
-  sender.peer.recordFitness(reply, raft.now);
-  recordPromise(raft, sender.leadership, sender.peer, reply);
 }
 
 /**
@@ -341,7 +335,6 @@ export function handleEntriesRead(raft: RaftState, { peer: id, entries }: Entrie
   if (isStillNext && !needsSnapshot(raft, peer)) sendAppend(raft, leadership, peer, Entries.of(entries));
 }
 
-/** Handles the loss or the return of the connection to a peer. */
 export function handleConnection(raft: RaftState, { peer: id, up, error }: ConnectionInput): void {
   reportConnection(raft, id, up, error);
   const peer = raft.leadership?.peers.get(id);

@@ -84,7 +84,6 @@ export function endCandidacy(raft: RaftState, reason: RoleChangeReason): void {
   else if (raft.role.type === "preCandidate") reportPreVote(raft, raft.role.votes, false);
 }
 
-/** Reports how a pre-vote ended, and which voters granted or refused it. */
 export function reportPreVote(raft: RaftState, votes: ReadonlyMap<NodeId, boolean>, granted: boolean): void {
   const by = [...votes.keys()].filter((id) => votes.get(id) === true);
   const against = [...votes.keys()].filter((id) => votes.get(id) === false);

@@ -87,11 +87,6 @@ export function handleSnapshotStaged(raft: RaftState, last: LogId): void {
   if (lacksSnapshot(raft, last)) raft.restoring = last;
 }
 
-/** Resumes normal work, because the leader's snapshot will not be installed. */
-export function handleSnapshotAbandoned(raft: RaftState): void {
-  raft.restoring = null;
-}
-
 /**
  * Replaces the log with the leader's snapshot. Called once the snapshot is durable and the state machine has restored
  * it.

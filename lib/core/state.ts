@@ -13,8 +13,7 @@ import { MembershipHistory } from "./membership.js";
 import type { RaftMessage, SnapshotMeta } from "./messages.js";
 import { type Move, withMove } from "./move.js";
 import type { CoreOptions } from "./options.js";
-import type { PeerProgress } from "./progress.js";
-import { Queue } from "./queue.js";
+import { Inflight, type PeerProgress } from "./progress.js";
 import { Random } from "./random.js";
 import type { WaitingChange } from "./reconfiguration.js";
 import { resetElectionTimer } from "./roles.js";
@@ -244,12 +243,10 @@ export class LeaderState {
   /** True if more entries may now be on a quorum. `commitByCounting` then runs at the end of the turn. */
   isCommitDue = false;
   /**
-   * The last index and the size of each batch that this leader has appended, oldest first. A batch is removed once it
-   * is both committed and durable on this server. The leader refuses proposals to keep the total size,
-   * `uncommittedBytes`, within `maxUncommittedBytes`.
+   * The batches that this leader has appended. A batch is removed once it is both committed and durable on this
+   * server. The leader refuses proposals to keep their total size within `maxUncommittedBytes`.
    */
-  readonly uncommitted = new Queue<{ readonly through: LogIndex; readonly bytes: number }>();
-  uncommittedBytes = 0;
+  readonly uncommitted = new Inflight();
 
   readonly rounds: Rounds;
   /**
@@ -352,7 +349,6 @@ export interface Restored {
   readonly replayed?: { readonly committed: LogIndex; readonly applied: LogIndex };
 }
 
-/** Creates a server's state when its node starts. */
 export function restore(options: CoreOptions, restored: Restored, now: number): RaftState {
   const { hardState, snapshot, compacted, lastLog, terms, configurations } = restored;
   const raft = new RaftState(options, restored.incarnation ?? hashOf(options.id));
@@ -480,7 +476,6 @@ export interface PeerStatus {
   readonly rttMs: number | null;
 }
 
-/** Copies a core's state as plain data. */
 export function statusOf(raft: RaftState): CoreStatus {
   const { log, leadership } = raft;
   const peers: Record<NodeId, PeerStatus> = {};

@@ -20,7 +20,6 @@ export interface LeadershipTransfer {
   isSent: boolean;
 }
 
-/** The possible outcomes of a transfer that has begun. */
 type EndedOutcome = Exclude<TransferOutcome["outcome"], "refused">;
 
 /** Begins a transfer. If the caller named no target, transfers to the best successor. */
@@ -109,7 +108,6 @@ function unwillingReason({ id, isStorageFull }: PeerProgress): string {
   return `${id} does not accept leadership now: it is unfit or applies slowly, its elections are paused, or it has just stepped down`;
 }
 
-/** True if this server leads and has told `candidate` to campaign. */
 export function isTransferringTo({ role, transfer }: RaftState, candidate: NodeId): boolean {
   return role.type === "leader" && transfer !== null && transfer.isSent && transfer.to === candidate;
 }
@@ -132,7 +130,6 @@ export function bestSuccessor(raft: RaftState, leadership: LeaderState): PeerPro
   return best;
 }
 
-/** True if the peer is a voter, has answered within the last `electionTimeoutMinMs`, and accepts leadership. */
 function canSucceed(raft: RaftState, { id, acceptsLeadership, lastContactAt }: PeerProgress): boolean {
   const since = raft.now - raft.options.electionTimeoutMinMs;
   return acceptsLeadership && (lastContactAt ?? -Infinity) >= since && raft.configuration.voters.includes(id);

@@ -1,6 +1,6 @@
 import type { Configuration, Versions } from "./configuration.js";
 import type { Entry, Incarnation, LogId, LogIndex, NodeId, Term } from "./entry.js";
-import type { RaftEventBody } from "./events.js";
+import type { RaftEventBody, UnfitReason } from "./events.js";
 import type { MembershipChange } from "./membership.js";
 import type { InstallSnapshot, Outbound, RaftMessage, SnapshotMeta } from "./messages.js";
 
@@ -111,15 +111,7 @@ export interface StorageSpaceInput {
 export interface HealthInput {
   readonly type: "health";
   /** Null once the node has no such trouble. */
-  readonly trouble:
-    | "outdated"
-    | "storageFull"
-    | "outvoted"
-    | "damaged"
-    | "storageStalled"
-    | "applicationHung"
-    | "applicationBehind"
-    | null;
+  readonly trouble: Exclude<UnfitReason, "replaying" | "lagging" | "electionsPaused"> | null;
   /** `ApplyLag` can't judge calls of `apply` that take several seconds each, or never end. So the node watches those. */
   readonly applyPace: "quick" | "slow" | "stalled";
 }
