@@ -6,7 +6,7 @@ import type { Limits } from "../../base/limits.js";
 import { backoffMs, within } from "../../base/waits.js";
 import { digestOf } from "../../base/codec/digest.js";
 import { warnOfFailure } from "../../base/warning.js";
-import { type Versions } from "../../core/configuration.js";
+import type { Versions } from "../../core/configuration.js";
 import type { LogIndex, NodeId } from "../../core/entry.js";
 import type { Comparison, Difference, EventBodies } from "../../core/events.js";
 import type { OwnDigest } from "../engine/comparison/note.js";
@@ -85,13 +85,15 @@ export class Comparer implements StateInspector {
 
   constructor(
     parts: Pick<Context, "resolved" | "clock" | "comparable" | "order" | "fail" | "problems">,
-    private readonly stream: Pick<EventStream, "fold" | "folds">,
+    { fold, folds }: Pick<EventStream, "fold" | "folds">,
     private readonly warnings: Warnings,
   ) {
-    const { fold, folds } = stream;
+    const { id } = parts.resolved.core;
     const run = digestOf([parts.resolved.runId, parts.clock.wallTime()]).text;
-    const onError = warnOfFailure(warnings.warn, `${fold.current.nodeId} has failed to compare its state`);
-    this.context = { ...parts, run, fold, codec: new MessageCodec(), onError, migrator: null };
+    const codec = new MessageCodec();
+    const send: Context["send"] = (to, message) => parts.order({ type: "send", to, payload: codec.encode(message) });
+    const onError = warnOfFailure(warnings.warn, `${id} has failed to compare its state`);
+    this.context = { ...parts, id, run, fold, codec, send, onError, migrator: null };
     this.sampler = new StateSampler(
       this.context,
       () => ({
@@ -128,12 +130,10 @@ export class Comparer implements StateInspector {
   /** Why this member must answer nothing from its state; null if it may. The engine learns of it only later. */
   get refusal(): DivergedError | null {
     if (!this.isOutvoted && !this.replay.isSuspended) return null;
-    const { core, compare } = this.context.resolved;
-    if (compare?.strict !== true) return null;
-    const { sqliteConflict } = this.context.fold.current;
-    return new DivergedError(
-      this.replay.isSuspended ? describeSuspension(core.id) : describeOutvoted(core.id, sqliteConflict),
-    );
+    const { id, fold, resolved } = this.context;
+    if (resolved.compare?.strict !== true) return null;
+    const { sqliteConflict } = fold.current;
+    return new DivergedError(this.replay.isSuspended ? describeSuspension(id) : describeOutvoted(id, sqliteConflict));
   }
 
   /** True once the leader has checked this member since its start. */
@@ -185,7 +185,7 @@ export class Comparer implements StateInspector {
   noteBackup(index: LogIndex): void {
     const { doubt } = this;
     if (doubt === null) return;
-    const message = describeDoubtedBackup(this.context.resolved.core.id, doubt);
+    const message = describeDoubtedBackup(this.context.id, doubt);
     this.warnings.report({ type: "BackupInDoubt", index, message });
   }
 
@@ -283,8 +283,7 @@ export class Comparer implements StateInspector {
   }
 
   private begin(): void {
-    const { order, resolved } = this.context;
-    const { id } = resolved.core;
+    const { id, order, resolved } = this.context;
     // A member that compares nothing may be serving a changed replay.
     if (resolved.compare === null || (this.replay.changedAt !== null && !this.replay.isSuspended))
       order({ type: "unbind" });
@@ -309,12 +308,12 @@ export class Comparer implements StateInspector {
 
   /** What this member knows of itself counts, even if the leader has not heard of it. */
   private get doubt(): Doubt | null {
-    const { core, compare } = this.context.resolved;
+    const { id, resolved } = this.context;
     if (this.isOutvoted) return "outvoted";
     if (this.replay.changedAt !== null) return "changedReplay";
     const { comparison } = this.known;
-    const changedReplays = comparison.changedReplays.filter((id) => id !== core.id);
-    return compare === null ? null : doubtOf(core.id, { ...comparison, changedReplays });
+    const changedReplays = comparison.changedReplays.filter((each) => each !== id);
+    return resolved.compare === null ? null : doubtOf(id, { ...comparison, changedReplays });
   }
 
   /** A snapshot would keep the state of a changed replay for good. */
@@ -344,11 +343,10 @@ export class Comparer implements StateInspector {
   }
 
   private ask(): void {
-    const { codec, fold, order, run } = this.context;
+    const { fold, run, send } = this.context;
     const { leaderId } = fold.current;
     const ticket = this.callers.size > 0 ? this.lastTicket : 0;
-    if (leaderId !== null)
-      order({ type: "send", to: [leaderId], payload: codec.encode({ type: "ask", runId: run, ticket }) });
+    if (leaderId !== null) send([leaderId], { type: "ask", runId: run, ticket });
   }
 
   private askLater(): void {
@@ -373,8 +371,7 @@ export class Comparer implements StateInspector {
 
   /** A suspended member warns only after a verdict, because the advice depends on it. */
   private warnOfSuspension(): void {
-    if (!this.hasWarnedOfSuspension)
-      this.warnings.warn("RXRAFT_STATES_DIFFER", describeSuspension(this.context.resolved.core.id));
+    if (!this.hasWarnedOfSuspension) this.warnings.warn("RXRAFT_STATES_DIFFER", describeSuspension(this.context.id));
     this.hasWarnedOfSuspension = true;
   }
 
@@ -382,8 +379,7 @@ export class Comparer implements StateInspector {
     const { heard, majority, tickets, values, delay, differedThrough = 0 } = verdict;
     // A leader that has restarted doesn't know when the members were last equal.
     const equalIndex = Math.max(verdict.comparison.equalIndex, this.known.comparison.equalIndex);
-    const { migrator, order, resolved } = this.context;
-    const { id } = resolved.core;
+    const { id, migrator, order, resolved } = this.context;
     // In a cluster with members of rxraft 0.8.0, timers that differ may have only another order of keys.
     const mayBeOfKeys = verdict.comparison.difference?.path === "timers" && verdict.isByValue !== true;
     // Until this run has shown its state, a verdict is about an earlier one, which may have had other code.
@@ -422,14 +418,13 @@ export class Comparer implements StateInspector {
 
   /** The leader sends its state only when asked, because the engine must be ready for it first. */
   private takeAsNewcomer(leader: NodeId, { heard, confirmed = [], strays = [] }: Verdict): void {
-    const { codec, fold, order, resolved } = this.context;
-    const { id } = resolved.core;
+    const { id, fold, order, send } = this.context;
     if (!this.past.isNew || !heard.members.includes(id)) return;
     if (confirmed.includes(id)) order({ type: "newState", isConfirmed: true });
     if (!strays.includes(id)) return;
     this.installsBefore ??= fold.current.counters.snapshotsReceived;
     order({ type: "newState", isConfirmed: false });
-    order({ type: "send", to: [leader], payload: codec.encode({ type: "askState" }) });
+    send([leader], { type: "askState" });
   }
 
   /**
@@ -439,15 +434,15 @@ export class Comparer implements StateInspector {
   private isNews({ path, groups, index }: Difference, unchecked: Comparison["unchecked"]): boolean {
     if (this.reportedPaths.has(path) || this.reportedPaths.size >= MAX_REPORTED_PATHS) return false;
     const named = groups.flat();
-    if (!named.includes(this.context.resolved.core.id)) return true;
+    if (!named.includes(this.context.id)) return true;
     return index >= this.sampler.firstIndex && !named.some((id) => Object.hasOwn(unchecked, id));
   }
 
   /** Adds what this member knows of itself, and passes the result on to the metrics and the engine. */
   private adopt(found: Verdict["comparison"]): Comparison {
-    const { clock, resolved } = this.context;
+    const { id, clock, resolved } = this.context;
     const withSelf = (ids: readonly NodeId[], isIn: boolean): readonly NodeId[] =>
-      isIn && !ids.includes(resolved.core.id) ? [...ids, resolved.core.id].sort() : ids;
+      isIn && !ids.includes(id) ? [...ids, id].sort() : ids;
     const comparison: Comparison = {
       verdict: this.replay.changedAt === null ? found.verdict : "differ",
       time: clock.wallTime(),
@@ -493,12 +488,9 @@ export class Comparer implements StateInspector {
   private reportDifference(found: EventBodies["StatesDiffer"]): void {
     if (this.context.resolved.compare === null) return;
     const { sqliteConflict } = this.context.fold.current;
-    const difference = typeof sqliteConflict === "string" ? { ...found, sqliteConflict } : found;
-    const event = {
-      type: "StatesDiffer",
-      ...difference,
-      ...(this.replay.isSuspended && { isSuspended: true as const }),
-    } as const;
+    const conflict = typeof sqliteConflict === "string" && { sqliteConflict };
+    const suspension = this.replay.isSuspended && { isSuspended: true as const };
+    const event = { type: "StatesDiffer", ...found, ...conflict, ...suspension } as const;
     // A program may exit as soon as its store is open, so the warning of the replay must not wait for the engine.
     if (found.isReplay) this.warnings.report(event);
     else this.report(event);
@@ -517,7 +509,7 @@ export class Comparer implements StateInspector {
   }
 
   private diagnose(): string {
-    const metrics = this.stream.fold.snapshot();
+    const metrics = this.context.fold.snapshot();
     if (metrics.leaderId === null) return diagnoseMetrics(metrics);
     return this.latest.term === metrics.term
       ? "the members are still comparing; allow more time"

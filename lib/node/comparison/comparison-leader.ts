@@ -116,9 +116,8 @@ export class ComparisonLeader {
 
   private async checkAllPages(): Promise<Pass> {
     const { inquiry } = this;
-    const { resolved } = this.context;
     const { applied, membership } = this.context.fold.current;
-    const pass = new Pass(membership.effective, this.known.comparison, resolved.core.id);
+    const pass = new Pass(membership.effective, this.known.comparison, this.context.id);
     let values: Verdict["values"] = {};
     this.checkedAt = applied.index;
     for (let from: unknown; ; await this.rest(PAGE_REST_MS)) {
@@ -160,9 +159,8 @@ export class ComparisonLeader {
   }
 
   private conclude(pass: Pass, values: Verdict["values"]): void {
-    const { fold, order, resolved } = this.context;
+    const { id: self, fold, order } = this.context;
     // A follower that has missed the pass asks for another. Nobody would ask for the leader.
-    const { id: self } = resolved.core;
     this.isAsked ||= pass.members.includes(self) && !pass.heard.includes(self) && !fold.current.isOutdated;
     this.checkedAt = Math.max(this.checkedAt, pass.index);
     for (const [id, { runId }] of pass.answers) this.runs.set(id, runId);

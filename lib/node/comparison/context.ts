@@ -7,18 +7,20 @@ import type { ComparisonOrder } from "../engine/comparison/port.js";
 import type { ResolvedOptions } from "../engine/options.js";
 import type { MetricsFold } from "../../events/metrics-fold.js";
 import type { ProblemReporter } from "../../events/problems/reporter.js";
-import type { Delay, MessageCodec, Verdict } from "./messages.js";
+import type { Delay, Message, MessageCodec, Verdict } from "./messages.js";
 
 /** What the parts of a node's comparison share. */
 export interface Context {
+  readonly id: NodeId;
   readonly resolved: ResolvedOptions;
   /** Changes with each start, unlike a `runId` that the application has chosen. */
   readonly run: string;
   readonly clock: Clock;
-  readonly fold: Pick<MetricsFold, "current">;
+  readonly fold: Pick<MetricsFold, "current" | "snapshot">;
   readonly codec: MessageCodec;
   readonly comparable: Comparable;
   readonly order: (order: ComparisonOrder) => void;
+  readonly send: (to: readonly NodeId[], message: Message) => void;
   readonly problems: Pick<ProblemReporter, "raise" | "clear">;
   /** Makes the node fail. */
   readonly fail: (error: Error) => void;

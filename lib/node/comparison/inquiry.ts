@@ -112,10 +112,8 @@ export class Inquiry {
   }
 
   announce(members: readonly NodeId[], findings: Verdict): void {
-    const { codec, order } = this.context;
     const verdict = { ...findings, isByValue: this.isByValue };
-    const payload = codec.encode({ type: "verdict", term: this.term, id: (this.lastId += 1), verdict });
-    order({ type: "send", to: members, payload });
+    this.context.send(members, { type: "verdict", term: this.term, id: (this.lastId += 1), verdict });
   }
 
   /**
@@ -124,13 +122,8 @@ export class Inquiry {
    */
   probe(member: NodeId): boolean {
     if (this.open?.awaited.has(member) === true) return false;
-    const { codec, order } = this.context;
     this.noteAsked(member);
-    order({
-      type: "send",
-      to: [member],
-      payload: codec.encode({ type: "show", term: this.term, id: (this.lastId += 1) }),
-    });
+    this.context.send([member], { type: "show", term: this.term, id: (this.lastId += 1) });
     return true;
   }
 

@@ -11,7 +11,7 @@ export class MissedPasses {
   private failures = 0;
   private isInPass = false;
 
-  constructor(private readonly context: Pick<Context, "problems" | "resolved" | "fold">) {}
+  constructor(private readonly context: Pick<Context, "id" | "problems" | "resolved" | "fold">) {}
 
   noteCheck(): void {
     this.isInPass = true;
@@ -24,11 +24,11 @@ export class MissedPasses {
 
   /** @param wasIncomparable true if this member has failed to show its state for a reason that may last. */
   noteVerdict({ comparison, heard, differedThrough }: Verdict, wasIncomparable: boolean): void {
-    const { core } = this.context.resolved;
+    const { id } = this.context;
     const isInterim = heard.members.length === 0 && differedThrough === undefined;
     if (isInterim) return;
-    this.hasMissedLatest = this.canBeCompared && !heard.members.includes(core.id);
-    this.endPass(this.hasMissedLatest || (wasIncomparable && Object.hasOwn(comparison.unchecked, core.id)));
+    this.hasMissedLatest = this.canBeCompared && !heard.members.includes(id);
+    this.endPass(this.hasMissedLatest || (wasIncomparable && Object.hasOwn(comparison.unchecked, id)));
   }
 
   private get canBeCompared(): boolean {

@@ -1,4 +1,4 @@
-import { type Configuration, membersOf, voteResult } from "../../core/configuration.js";
+import { type Configuration, isQuorum, membersOf } from "../../core/configuration.js";
 import type { LogIndex, NodeId } from "../../core/entry.js";
 import type { Difference } from "../../core/events.js";
 import type { SharedDigest } from "../engine/comparison/note.js";
@@ -42,7 +42,7 @@ export class Pass {
     private readonly before: Verdict["comparison"],
     leader: NodeId,
   ) {
-    this.members = this.heard = this.agreeing = membersOf(configuration).sort();
+    this.members = this.heard = this.agreeing = membersOf(configuration);
     this.outvoted = new Set(before.outvoted);
     this.newcomers = new Newcomers(this.members, leader);
   }
@@ -59,7 +59,7 @@ export class Pass {
       if (answer?.isOutvoted === true) this.outvoted.add(id); // it remembers that across restarts
     }
     this.heard = this.heard.filter((id) => answers.has(id));
-    const agreeing = groups.find((group) => this.isMajority(group)) ?? [];
+    const agreeing = groups.find((group) => isQuorum(this.configuration, group)) ?? [];
     this.agreeing = this.agreeing.filter((id) => agreeing.includes(id));
     const isWhole = this.pages === 1 && next === undefined;
     this.majority = isWhole ? this.trustedMajorityOf(check) : [];
@@ -78,7 +78,7 @@ export class Pass {
 
   /** Takes two checks of the same page in a row. The voters may have changed since, so the majority must hold in `latest` too. */
   outvote(first: Check, second: Check, latest: Configuration): void {
-    const again = this.isMajority(this.trustedMajorityOf(second), latest) ? this.suspectsOf(second) : [];
+    const again = isQuorum(latest, this.trustedMajorityOf(second)) ? this.suspectsOf(second) : [];
     for (const id of this.suspectsOf(first)) if (again.includes(id)) this.outvoted.add(id);
     this.majority = []; // the members have dropped their first samples
   }
@@ -123,14 +123,10 @@ export class Pass {
   private trustedMajorityOf(check: Check): readonly NodeId[] {
     const { answers, groups } = check;
     const isTrusted = (id: NodeId): boolean => answers.get(id)?.isReplayChanged === false;
-    return (
-      groups.find((group) => this.isMajority(group.filter(isTrusted)) && this.newcomers.hasEstablished(group, check)) ??
-      []
+    const majority = groups.find(
+      (group) => isQuorum(this.configuration, group.filter(isTrusted)) && this.newcomers.hasEstablished(group, check),
     );
-  }
-
-  private isMajority(group: readonly NodeId[], configuration: Configuration = this.configuration): boolean {
-    return voteResult(configuration, (id) => group.includes(id)) === "won";
+    return majority ?? [];
   }
 }
 

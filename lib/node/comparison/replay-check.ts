@@ -1,5 +1,5 @@
 import { DivergedError } from "../../base/errors.js";
-import { membersOf, voteResult } from "../../core/configuration.js";
+import { isQuorum, membersOf } from "../../core/configuration.js";
 import { type LogIndex, type NodeId, ofNode } from "../../core/entry.js";
 import type { EventBodies } from "../../core/events.js";
 import { describeRefusedReplay } from "../../events/comparison-text.js";
@@ -47,8 +47,7 @@ export class ReplayCheck {
   }
 
   get difference(): EventBodies["StatesDiffer"] {
-    const groups = [[this.context.resolved.core.id]];
-    return { index: this.changedAt ?? 0, path: "state", groups, equalIndex: 0, isReplay: true };
+    return { index: this.changedAt ?? 0, path: "state", groups: [[this.context.id]], equalIndex: 0, isReplay: true };
   }
 
   /** Call it while the state machine stands at the digest's index. */
@@ -89,8 +88,8 @@ export class ReplayCheck {
    * not known to be right at that one's digest, it is suspended too. Its next start is checked against that digest.
    */
   shareSuspension({ missed: all = {} }: Verdict): void {
-    const { fold, order, resolved } = this.context;
-    const missed = ofNode(all, resolved.core.id);
+    const { id, fold, order, resolved } = this.context;
+    const missed = ofNode(all, id);
     if (missed === undefined || this.isSuspended || resolved.compare?.strict !== true) return;
     if (Math.max(this.equalAt, this.agreedAt, fold.current.snapshot.index) >= missed.index) return;
     order({ type: "remember", digest: missed });
@@ -103,18 +102,18 @@ export class ReplayCheck {
    * answered count: one that has failed with the same edit must not let the next one through.
    */
   judge({ comparison: { changedReplays, outvoted }, heard, versions = {} }: Verdict): DivergedError | null {
-    const { fold, resolved } = this.context;
-    const others = heard.members.filter((id) => id !== resolved.core.id);
+    const { effective } = this.context.fold.current.membership;
+    const others = heard.members.filter((id) => id !== this.context.id);
     const serving = others.filter((id) => !changedReplays.includes(id) && !outvoted.includes(id));
-    const isAlone = membersOf(fold.current.membership.effective).length === 1;
-    return isAlone || this.isMajority(serving) ? this.refusal(serving, versions) : null;
+    const isAlone = membersOf(effective).length === 1;
+    return isAlone || isQuorum(effective, serving) ? this.refusal(serving, versions) : null;
   }
 
   /** True if this member serves a changed replay, has changed that state since, and a majority has the same result. */
   isBuiltOn({ digest }: SharedDigest, { comparison: { difference, unchecked }, heard }: Verdict): boolean {
     if (this.isSuspended || digest === this.replayed || difference !== null) return false;
     const equal = heard.members.filter((id) => !Object.hasOwn(unchecked, id));
-    return equal.includes(this.context.resolved.core.id) && this.isMajority(equal);
+    return equal.includes(this.context.id) && isQuorum(this.context.fold.current.membership.effective, equal);
   }
 
   private refusal(serving: readonly NodeId[], versions: Verdict["versions"] = {}): DivergedError {
@@ -124,10 +123,6 @@ export class ReplayCheck {
       serving.length === 0 ? (own?.machine ?? 0) : Math.max(...serving.map((each) => versions[each] ?? 0));
     const isOfReducer = migrator?.isOfReducer === true;
     return new DivergedError(describeRefusedReplay(id, this.difference.index, serving, isOfReducer ? version : null));
-  }
-
-  private isMajority(ids: readonly NodeId[]): boolean {
-    return voteResult(this.context.fold.current.membership.effective, (id) => ids.includes(id)) === "won";
   }
 
   private get finding(): ReplayFinding {

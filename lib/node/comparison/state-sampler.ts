@@ -42,13 +42,13 @@ export class StateSampler {
 
   /** @param index where the state machine stands during this call; null if it has missed the check. */
   handle(leader: NodeId, request: Request & Numbered, index: LogIndex | null): void {
-    const { clock, codec, onError, order } = this.context;
+    const { clock, codec, onError, order, send } = this.context;
     const { term, id } = request;
     let noticeAt = clock.now() + BUSY_NOTICE_MS;
     const onPause = (): void => {
       if (clock.now() < noticeAt) return;
       noticeAt = clock.now() + BUSY_NOTICE_MS;
-      order({ type: "send", to: [leader], payload: codec.encode({ type: "busy", term, id }) });
+      send([leader], { type: "busy", term, id });
     };
     const effort = { workMs: 0, onPause };
     this.answer(request, index, effort)
