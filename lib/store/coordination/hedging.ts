@@ -1,10 +1,9 @@
 import { Interruption, listen } from "../../base/call.js";
 import { TimeoutError } from "../../base/errors.js";
-import { judge } from "../../base/retry-rules.js";
 import type { Limits } from "../../base/limits.js";
 import type { Attempt, PatientAttempt } from "./coordinator.js";
 import { type Moment, momentOf } from "./lock.js";
-import { MAX_GROWTH, type RetryPolicy, retryUntil } from "./retrying.js";
+import { MAX_GROWTH, mayPass, type RetryPolicy, retryUntil } from "./retrying.js";
 import type { ClockAndRandom } from "./clock-and-random.js";
 
 /** Makes one attempt. A member that can't propose the request should say why after `slowMs`. */
@@ -39,12 +38,7 @@ export function hedged<T>(
   hedging: Hedging,
 ): Promise<Confirmation<T>> {
   const { clock } = environment;
-  const {
-    attemptMs,
-    steadyAttempts,
-    isTemporary = (error) => judge(error) === "again",
-    onDoubt = () => undefined,
-  } = hedging;
+  const { attemptMs, steadyAttempts, isTemporary = mayPass, onDoubt = () => undefined } = hedging;
   const longestMs = (steadyAttempts === Infinity ? MAX_STEADY : MAX_GROWTH) * attemptMs;
   const signal = new Interruption();
   const stopListening = listen(limits.signal, () => signal.abort(limits.signal?.reason));

@@ -92,10 +92,10 @@ export class LockTable {
     return this.tally.size;
   }
 
-  stateOf({ name, id }: ClaimId): ClaimState {
-    const claim = this.find({ name, id });
-    const holder = this.holderOf(name);
-    if (claim === undefined || holder === undefined) return this.absent({ name, id });
+  stateOf(claimId: ClaimId): ClaimState {
+    const claim = this.find(claimId);
+    const holder = this.holderOf(claimId.name);
+    if (claim === undefined || holder === undefined) return this.absent(claimId);
     return claim.token === null
       ? { type: "queued", ...named(holder), index: claim.index }
       : { type: "held", token: claim.token };

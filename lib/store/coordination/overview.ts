@@ -1,3 +1,4 @@
+import type { SlotProgress } from "../../core/application-events.js";
 import type { NodeId } from "../../core/entry.js";
 import { claimantText } from "../../events/words.js";
 import type { CoordinationService } from "./coordination-service.js";
@@ -16,20 +17,10 @@ export interface LockOverview {
   readonly queueLength: number;
 }
 
-interface ClaimOverview {
-  readonly owner: string;
-  /** Null for a member, and for a client that has a role. */
-  readonly user: string | null;
-  readonly ttlMs: number;
-}
+type ClaimOverview = Pick<ClaimRow, "owner" | "user" | "ttlMs">;
 
-/** Times are in ms since 1970. */
-export interface ScheduleOverview {
+export interface ScheduleOverview extends SlotProgress {
   readonly name: string;
-  /** The slot that has started last; null before the first. */
-  readonly lastSlot: number | null;
-  /** The attempt at `lastSlot` that has not finished; 0 if the slot has finished. */
-  readonly attempt: number;
   /** Null if no process has told the cluster, and the schedule does not run on this member. */
   readonly nextSlot: number | null;
   /** Who holds the lock of a schedule with `anywhere`. */

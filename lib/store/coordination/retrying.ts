@@ -10,7 +10,7 @@ export interface RetryPolicy {
   readonly attemptMs: number;
   /** So many attempts may reach that limit before it begins to double. Default 1. */
   readonly steadyAttempts?: number;
-  /** Default: what `judge` says. */
+  /** Default: `mayPass`. */
   readonly isTemporary?: (error: unknown) => boolean;
   /** True for an error that is unlikely to pass soon. The pauses after it are longer. */
   readonly isLasting?: (error: unknown) => boolean;
@@ -29,7 +29,7 @@ export async function retryUntil<T>(
   call: (attempt: Attempt) => Promise<T>,
   { operation, deadline, timeoutMs, signal }: Limits,
   { clock, random }: ClockAndRandom,
-  { attemptMs, steadyAttempts = 1, isLasting, isTemporary = (error) => judge(error) === "again" }: RetryPolicy,
+  { attemptMs, steadyAttempts = 1, isLasting, isTemporary = mayPass }: RetryPolicy,
 ): Promise<T> {
   let cause: unknown;
   let limitMs = attemptMs;
@@ -52,6 +52,10 @@ export async function retryUntil<T>(
     const pauseMs = backoffMs(first, max, failures) * (0.5 + random() / 2);
     await pause(Math.max(1, Math.min(pauseMs, deadline - clock.now())), clock, signal);
   }
+}
+
+export function mayPass(error: unknown): boolean {
+  return judge(error) === "again";
 }
 
 /** Says why an attempt has failed. */

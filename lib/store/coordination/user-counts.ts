@@ -16,7 +16,7 @@ export class UserCounts {
 
   /** Names the limit that `count` more items of this user would exceed; null if there is room. */
   exceeded(user: string, count = 1): keyof Capacity | null {
-    if (user !== "" && (this.users.get(user) ?? 0) + count > this.capacity.ofUser) return "ofUser";
+    if (user !== "" && this.countOf(user) + count > this.capacity.ofUser) return "ofUser";
     return this.size + count > this.capacity.all ? "all" : null;
   }
 
@@ -26,11 +26,11 @@ export class UserCounts {
 
   add(user: string, count = 1): void {
     this.size += count;
-    this.users.set(user, (this.users.get(user) ?? 0) + count);
+    this.users.set(user, this.countOf(user) + count);
   }
 
   remove(user: string, count = 1): void {
-    const left = (this.users.get(user) ?? 0) - count;
+    const left = this.countOf(user) - count;
     invariant(left >= 0, () => "a table has removed an item that it had not counted");
     this.size -= count;
     if (left > 0) this.users.set(user, left);
