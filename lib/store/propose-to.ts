@@ -138,7 +138,6 @@ class ProposalLine<C, R> {
   private isAdvancing = false;
   private hasEnded = false;
   private hasFailed = false;
-  private isOver = false;
 
   constructor(
     private readonly proposer: Proposer<C, R>,
@@ -149,7 +148,7 @@ class ProposalLine<C, R> {
   }
 
   push(command: C): void {
-    if (this.isOver || this.hasFailed) return;
+    if (this.subscriber.closed || this.hasFailed) return;
     const { concurrency, maxQueued } = this.settings;
     if (this.outstanding.length + this.queue.length >= concurrency + maxQueued)
       return this.subscriber.error(new OverloadedError("the queue of proposeTo", maxQueued));
@@ -172,8 +171,6 @@ class ProposalLine<C, R> {
   }
 
   abort(): void {
-    if (this.isOver) return;
-    this.isOver = true;
     this.queue = new Queue();
     for (const { controller, context } of this.outstanding) context.runInAsyncScope(() => controller.abort());
   }
@@ -186,12 +183,10 @@ class ProposalLine<C, R> {
   private advance(): void {
     if (this.isAdvancing) return;
     this.isAdvancing = true;
-    while (this.mayGoOn() && (this.emitFirst() || this.proposeNext()));
+    while (!this.subscriber.closed && (this.emitFirst() || this.proposeNext()));
     this.isAdvancing = false;
-    if (this.mayGoOn() && this.hasEnded && this.outstanding.length === 0) {
-      this.isOver = true;
+    if (!this.subscriber.closed && this.hasEnded && this.outstanding.length === 0)
       this.subscriberContext.runInAsyncScope(() => this.subscriber.complete());
-    }
   }
 
   private emitFirst(): boolean {
@@ -233,14 +228,6 @@ class ProposalLine<C, R> {
     // The stream will error once the earlier results are emitted. Until then, propose no further commands.
     if (!outcome.ok && this.settings.onError === "throw") this.hasFailed = true;
     this.advance();
-  }
-
-  /**
-   * A subscriber may unsubscribe during `advance`. Reading `isOver` through a method stops TypeScript from narrowing it
-   * to `false` after the first check.
-   */
-  private mayGoOn(): boolean {
-    return !this.isOver;
   }
 }
 

@@ -12,10 +12,6 @@ export class RecentExceptions {
   private readonly kept = new Map<LogIndex, { readonly error: unknown; readonly characters: number }>();
   private characters = 0;
 
-  get size(): number {
-    return this.kept.size;
-  }
-
   has(index: LogIndex): boolean {
     return this.kept.has(index);
   }

@@ -1,7 +1,6 @@
 import { filter, take } from "rxjs";
 import type { LogIndex } from "../core/entry.js";
 import type { NodeInternals } from "../events/internals.js";
-import type { Gap } from "./transition-feed.js";
 import { idOf, type Transition } from "./transitions.js";
 
 /** Where a machine stands: the index of its last change, and its state if transitions have one. */
@@ -14,7 +13,8 @@ export interface MachinePosition<S> {
  * What a member applies until its store is open. That is no mere replay: the member catches up meanwhile. Even the
  * replay may be news, because the stored commit index can be ahead of what the subscribers had got.
  */
-export class StartupGap<S> implements Gap<S> {
+export class StartupGap<S> {
+  /** True once the program has had its chance to subscribe. */
   mayExpire = false;
   private replayed: MachinePosition<S> | null = null;
 
@@ -39,6 +39,7 @@ export class StartupGap<S> implements Gap<S> {
     return this;
   }
 
+  /** One value that stands for all of it, up to the present state; null if nothing is missing. */
   transition(latest: LogIndex): Transition<S, never> | null {
     const { index, state: after } = this.position();
     const { index: replayedIndex = 0, state: before } = this.replayed ?? {};

@@ -1,15 +1,8 @@
 import { defer, type Observable, skip } from "rxjs";
 import { Broadcast } from "../base/subjects.js";
 import type { LogIndex } from "../core/entry.js";
+import type { StartupGap } from "./startup-gap.js";
 import type { Transition } from "./transitions.js";
-
-/** What a member has applied before anybody could subscribe. */
-export interface Gap<S> {
-  /** True once the program has had its chance to subscribe. */
-  readonly mayExpire: boolean;
-  /** One value that stands for all of it, up to the present state; null if nothing is missing. */
-  transition(latest: LogIndex): Transition<S, never> | null;
-}
 
 /**
  * Collects the transitions of a batch, and emits them once the store shows the state after it. A machine builds them
@@ -29,7 +22,7 @@ export class TransitionFeed<S, A> {
   private readonly emitted = new Broadcast<Transition<S, A>>();
   private noted: Transition<S, A>[] = [];
   private isInBatch = false;
-  private gap: Gap<S> | null = null;
+  private gap: StartupGap<S> | null = null;
   private latestAtOpen: LogIndex = 0;
 
   get isObserved(): boolean {
@@ -37,7 +30,7 @@ export class TransitionFeed<S, A> {
   }
 
   /** Keeps the gap for the first subscriber, unless that comes late and has missed a later transition too. */
-  beginWith(gap: Gap<S>): void {
+  beginWith(gap: StartupGap<S>): void {
     this.gap = gap;
     this.latestAtOpen = this.latest;
   }

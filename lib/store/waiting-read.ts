@@ -11,9 +11,7 @@ interface WaitingReadSettings extends Pick<NodeLimits, "requestTimeoutMs" | "max
   readonly clock: Clock;
 }
 
-/**
- * Returns the `read` of a store's node, which waits and tries again if the node's plain read finds no leader.
- */
+/** Returns the `read` of a store's node, which waits and tries again if the node's plain read finds no leader. */
 export function waitingRead<S>(
   node: RetriedNode,
   plainRead: Read<S>,

@@ -133,11 +133,10 @@ describe("the exception of a reducer", () => {
     const machine = storeMachine(TICKETS);
     const batch = Array.from({ length: 1_500 }, (_, at) => ({ index: at + 1, term: 1, command: 101 }));
     const [outcome] = await machine.apply(batch);
-    expect([outcome, machine.held.exceptions.size]).toStrictEqual([
-      { ok: false, message: "no tickets are left" },
-      1_500,
-    ]);
+    const kept = () => batch.filter(({ index }) => machine.held.exceptions.has(index));
+    expect(outcome).toStrictEqual({ ok: false, message: "no tickets are left" });
+    expect(kept()).toEqual(batch);
     await machine.apply([{ index: 1_501, term: 1, command: 1 }]);
-    expect([machine.held.exceptions.size, machine.held.exceptions.has(1_500)]).toEqual([1_000, true]);
+    expect(kept()).toEqual(batch.slice(500));
   });
 });

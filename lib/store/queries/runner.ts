@@ -24,8 +24,8 @@ export class QueryRunner {
     private readonly contextOf: (user: string) => unknown,
     private readonly clock: Pick<Clock, "now">,
     private readonly warn: Warn,
-    private readonly answerOnce = (query: () => unknown): unknown => query(),
-    private readonly costs: CostWatch | null = null,
+    private readonly answerOnce: (query: () => unknown) => unknown,
+    private readonly costs: CostWatch | null,
   ) {}
 
   get names(): string[] {
