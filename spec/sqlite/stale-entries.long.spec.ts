@@ -1,7 +1,6 @@
 import { serialize } from "node:v8";
 import { JudgedBatch } from "../../lib/store/sessions/judged-batch.js";
 import type { Basis } from "../../lib/store/sessions/basis.js";
-import { LinearizabilityError } from "../../lib/testing/linearizability.js";
 import { simulateDatabases } from "./simulation/simulate.js";
 import { describeWithSqlite } from "./support.js";
 
@@ -31,7 +30,7 @@ describeWithSqlite("simulated SQLite members with different code", () => {
     jest.spyOn(process, "emitWarning").mockReturnValue(); // of a timer that fires twice
     await expect(simulateDatabases(1, { hasPipes: false })).rejects.toHaveProperty(
       "cause",
-      expect.any(LinearizabilityError),
+      expect.objectContaining({ name: "InvariantViolation", property: "histories are linearizable" }),
     );
   });
 });

@@ -1,8 +1,8 @@
 import type { Codec, Committed } from "../../base/ports.js";
 import type { LogId, LogIndex, NodeId, Term } from "../../core/entry.js";
 import type { SessionResult } from "../../store/sessions/session-command.js";
-import { InvariantViolation, must } from "../invariants.js";
-import { assertLinearizable, type CallHandle, History, LinearizabilityError } from "../linearizability.js";
+import { must } from "../invariants.js";
+import { type CallHandle, checkLinearizable, History } from "../linearizability.js";
 import type { AnyMachine, TaggedCommand } from "../simulation/machines.js";
 import { isSameBytes } from "./agreed-log.js";
 
@@ -151,12 +151,8 @@ export class ClientHistory {
     }
     await this.#replay();
     if (this.machine.model === undefined) return;
-    try {
-      assertLinearizable(this.machine.model, this.#history.calls);
-    } catch (error) {
-      if (!(error instanceof LinearizabilityError)) throw error;
-      throw new InvariantViolation("histories are linearizable", error.message);
-    }
+    const { type, text } = checkLinearizable(this.machine.model, this.#history.calls);
+    must(type === "linearizable", "histories are linearizable", () => text);
   }
 
   /** How many calls of each kind were checked for linearizability, and how many log entries were retries. */

@@ -1,4 +1,4 @@
-import { assertLinearizable, type CallHandle, History } from "../../../lib/testing/linearizability.js";
+import { type CallHandle, checkLinearizable, History } from "../../../lib/testing/linearizability.js";
 import { must } from "../../../lib/testing/invariants.js";
 import { ACCOUNT_MODEL, type Answer, type Booking, type Row, type Rows } from "./releases.js";
 
@@ -29,7 +29,8 @@ export class Answers {
       if (row === undefined) call.failed();
       else call.happened(row.balance);
     }
-    assertLinearizable(ACCOUNT_MODEL, this.history.calls);
+    const { type, text } = checkLinearizable(ACCOUNT_MODEL, this.history.calls);
+    must(type === "linearizable", "histories are linearizable", () => text);
     const idsOf = (rows: readonly Row[]): number[] => rows.map(({ id }) => id);
     const counterexamples = {
       "a call takes effect once": [ledger, planned].flatMap((rows) =>

@@ -171,8 +171,7 @@ export class Caller {
     // A read has no effect, so a read without an answer counts as failed.
     if (answer.type === "refused" || (operation === "get" && answer.type === "unknown")) recorded.failed();
     else if (answer.type === "unknown") {
-      register.unknown += 1;
-      recorded.unknown();
+      register.unknown += 1; // the call stays open in the history
     } else {
       this.#remember(key, answer.reply);
       recorded.done(resultOf(operation, answer.reply));
@@ -260,8 +259,7 @@ class SessionCaller {
     load.resent += resent;
     if (answer.type === "refused") recorded.failed();
     else if (answer.type === "unknown") {
-      register.unknown += 1;
-      recorded.unknown();
+      register.unknown += 1; // the call stays open in the history
     } else {
       this.#remember(key, answer.reply);
       recorded.done(resultOfSession(answer.reply));

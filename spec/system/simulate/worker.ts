@@ -1,7 +1,6 @@
 import { inspect } from "node:util";
 import { parentPort } from "node:worker_threads";
 import { InvariantViolation } from "../../../lib/testing/invariants.js";
-import { LinearizabilityError } from "../../../lib/testing/linearizability.js";
 import { SimulationError, type SimulationResult } from "../../../lib/testing/simulate.js";
 import type { FaultName } from "../../../lib/testing/simulation/faults.js";
 import { shrink } from "../simulation/simulate.js";
@@ -67,7 +66,7 @@ async function runSqlite(task: SimulationTask): Promise<SimulationAnswer> {
   } catch (error) {
     if (!(error instanceof DatabaseRunError)) throw error;
     const { cause, story } = error;
-    const isOfCheck = cause instanceof InvariantViolation || cause instanceof LinearizabilityError;
+    const isOfCheck = cause instanceof InvariantViolation;
     const message = isOfCheck ? error.message : `${error.message}\n${inspect(cause)}`;
     return { ok: false, task, message, story, smallest: task };
   }

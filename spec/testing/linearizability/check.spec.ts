@@ -1,4 +1,4 @@
-import { assertLinearizable, type Call, checkLinearizable } from "../../../lib/testing/linearizability.js";
+import { type Call, checkLinearizable } from "../../../lib/testing/linearizability.js";
 import type { Model } from "../../../lib/testing/index.js";
 import { keyValueModel } from "../../system/simulation/key-value-model.js";
 import { type KeyValueCall, linearizableHistory, parseHistory } from "./histories.js";
@@ -86,9 +86,7 @@ describe("checkLinearizable", () => {
     const bad = parseHistory("a: [w1] [r-]");
     const other = bad.map((call) => ({ ...call, operation: { ...call.operation, key: "y" } }));
     expect(checkLinearizable(keyValueModel, [...bad, ...other])).toMatchObject({
-      part: "x",
-      otherParts: ["y"],
-      text: expect.stringContaining("other parts that are not linearizable: y"),
+      text: expect.stringMatching(/^not linearizable \(x\).*\nother parts that are not linearizable: y$/s),
     });
   });
 
@@ -100,7 +98,6 @@ describe("checkLinearizable", () => {
       type: "undecided",
       text: "undecided (x): the search reached maxMemoryBytes (100)",
     });
-    expect(() => assertLinearizable(keyValueModel, calls, { maxSteps: 2 })).toThrow("undecided (x)");
   });
 
   it("reports both a part that fails and a part whose search reaches a limit", () => {
@@ -123,16 +120,6 @@ describe("checkLinearizable", () => {
       culprit: null,
       calls: { length: 4 },
     });
-  });
-
-  it("refuses calls that end before they begin, and options out of range", () => {
-    const [call] = parseHistory("a: [w1]");
-    expect(() => checkLinearizable(keyValueModel, call === undefined ? [] : [{ ...call, start: 10 }])).toThrow(
-      "the end of a call of a is 4; allowed: its start (10) or later",
-    );
-    expect(() => checkLinearizable(keyValueModel, [], { maxSteps: -1 })).toThrow(
-      `maxSteps is -1; allowed: a whole number from 0 to ${Number.MAX_SAFE_INTEGER}`,
-    );
   });
 
   it("works with a model that has no optional members", () => {

@@ -11,7 +11,7 @@ describe("History", () => {
     expect(checkLinearizable(keyValueModel, history.calls).type).toBe("linearizable");
   });
 
-  it("numbers the starts and ends of calls when it has no clock", () => {
+  it("numbers the starts and ends of calls", () => {
     const history = new History<KeyValueOperation, KeyValueResult>();
     const [a, b] = [history.begin("a", put), history.begin("b", put)];
     b.done({ type: "stored" });
@@ -28,38 +28,25 @@ describe("History", () => {
     ]);
   });
 
-  it("takes the times from the given clock", () => {
-    let now = 100;
-    const history = new History<KeyValueOperation, KeyValueResult>(() => now);
-    const call = history.begin("a", put);
-    now = 150;
-    call.done({ type: "stored" });
-    expect(history.calls).toMatchObject([{ start: 100, outcome: { at: 150 } }]);
-  });
-
-  it("keeps unknown and unfinished calls open, gives `happened` calls no end time, and leaves out failed calls", () => {
+  it("keeps unfinished calls open, gives `happened` calls no end time, and leaves out failed calls", () => {
     const history = new History<KeyValueOperation, KeyValueResult>();
-    history.begin("unknown", put).unknown();
     history.begin("unended", put);
     history.begin("unheard", put).happened({ type: "stored" });
     history.begin("failed", put).failed();
     expect(history.calls.map(({ client, outcome }) => [client, outcome])).toEqual([
-      ["unknown", { type: "open" }],
       ["unended", { type: "open" }],
       ["unheard", { type: "returned", at: Infinity, result: { type: "stored" } }],
     ]);
   });
 
   it.each(["done", "happened"] as const)("`%s` uses the time of `tookEffect` as the end of the call", (end) => {
-    let now = 100;
-    const history = new History<KeyValueOperation, KeyValueResult>(() => now);
+    const history = new History<KeyValueOperation, KeyValueResult>();
     const call = history.begin("a", put);
-    now = 150;
     call.tookEffect();
-    now = 200;
+    history.begin("b", put);
     call.tookEffect();
     call[end]({ type: "stored" });
-    expect(history.calls).toMatchObject([{ start: 100, outcome: { type: "returned", at: 150 } }]);
+    expect(history.calls).toMatchObject([{ start: 1, outcome: { type: "returned", at: 2 } }, { start: 3 }]);
   });
 
   it("is checked in few steps when it has the time of each effect, even if all answers are lost", () => {
@@ -85,7 +72,7 @@ describe("History", () => {
 
   it("refuses to end a call twice", () => {
     const call = new History<KeyValueOperation, KeyValueResult>().begin("a", put);
-    call.unknown();
+    call.failed();
     expect(() => call.done({ type: "stored" })).toThrow("the call of a has already ended");
   });
 });

@@ -1,4 +1,4 @@
-import { assertLinearizable, checkLinearizable, LinearizabilityError } from "../../../lib/testing/linearizability.js";
+import { checkLinearizable } from "../../../lib/testing/linearizability.js";
 import { keyValueModel } from "../../system/simulation/key-value-model.js";
 import { hasLinearizableOrder, parseHistory } from "./histories.js";
 
@@ -195,13 +195,5 @@ describe("the checker rejects", () => {
     const [wanted] = parseHistory(culprit.replace(": ", ": [").concat("]"));
     expect(verdict.culprit).toMatchObject({ client: wanted?.client, operation: wanted?.operation });
     expect(hasLinearizableOrder(keyValueModel, verdict.calls)).toBe(false);
-  });
-});
-
-describe("assertLinearizable", () => {
-  it("returns for a good history and throws the verdict for a bad one", () => {
-    expect(() => assertLinearizable(keyValueModel, parseHistory("a: [w1] [r1]"))).not.toThrow();
-    expect(() => assertLinearizable(keyValueModel, parseHistory("a: [w1] [r-]"))).toThrow(LinearizabilityError);
-    expect(() => assertLinearizable(keyValueModel, parseHistory("a: [w1] [r-]"))).toThrow("not linearizable (x)");
   });
 });

@@ -30,7 +30,6 @@ describe("the model of a key-value store", () => {
           const call = history.begin("client", operation);
           const result = execute(machine, operation, i + 1);
           if (isHeard) call.done(result);
-          else call.unknown();
         });
         const verdict = checkLinearizable(keyValueModel, history.calls);
         if (verdict.type !== "linearizable") throw new Error(verdict.text);
