@@ -7,17 +7,15 @@ import type { SimulatedCluster } from "../simulated-cluster.js";
 /** The time for a few passes, of which the first may wait for members that are gone. */
 const VERDICT_MS = 30_000;
 
-/** Checks what the nodes find when they compare their states: no alarm without a cause, and a verdict in the end. */
+/** Checks what the nodes find when they compare their states: no difference, and a verdict in the end. */
 export class ComparisonInvariants {
   constructor(private readonly cluster: SimulatedCluster) {}
 
   observeEvent(id: NodeId, event: RaftEvent): void {
-    const { hasBuiltInMachine, purity, stores } = this.cluster;
+    const { purity } = this.cluster;
     // The difference of a user's machine may come from a `restore` that no action follows.
     if (event.type === "StatesDiffer" && purity?.hasReported === false)
       purity.report(event.path, `${id}: ${describeDifference(event, id)}`);
-    if (!hasBuiltInMachine || stores?.wrongReducer?.explains(id, event) === true) return;
-    must(!isAlarm(event), "no healthy run raises an alarm", () => `${id} publishes ${JSON.stringify(event)}`);
   }
 
   /** Call this once the faults have ended. Waits until each member has the right verdict on all that is committed now. */
@@ -45,11 +43,4 @@ export class ComparisonInvariants {
     const isFound = this.cluster.stores?.wrongReducer?.isFoundBy(comparison, index);
     return isFound ?? (verdict === "equal" && equalIndex >= index && outvoted.length === 0);
   }
-}
-
-function isAlarm(event: RaftEvent): boolean {
-  if (event.type === "MigrationFailed") return event.reason !== "timedOut";
-  if (event.type === "ComparisonChanged")
-    return event.comparison.verdict === "differ" || event.comparison.outvoted.length > 0;
-  return event.type === "StatesDiffer" || event.type === "InitialIgnored";
 }

@@ -68,7 +68,6 @@ export class Faults {
 
   begin(): void {
     this.#schedule();
-    this.#delayReads();
     this.#injectLater();
   }
 
@@ -136,17 +135,6 @@ export class Faults {
         if (everyMs !== undefined) this.later(gaps.between(everyMs), come);
       };
       this.later(fromMs, come);
-    });
-  }
-
-  #delayReads(): void {
-    const { plan, seed, network } = this.cluster;
-    const { lateReadMs } = plan;
-    if (lateReadMs === undefined) return;
-    const dice = new Dice(seed, "late reads");
-    network.intercept((_from, _to, message) => {
-      const isRead = message.type === "forwardRequest" && message.operation === "readIndex";
-      return isRead && !this.isOver && dice.chance(0.5) ? { delayMs: dice.between(lateReadMs) } : "deliver";
     });
   }
 

@@ -1,6 +1,6 @@
 import type { Clock, Committed, MachineNotice, StateMachine } from "../../base/ports.js";
 import type { LogIndex, NodeId } from "../../core/entry.js";
-import type { Comparison, RaftEvent } from "../../core/events.js";
+import type { Comparison } from "../../core/events.js";
 import type { SimulatedCluster } from "../simulated-cluster.js";
 import type { ObservedMachine, TaggedCommand, TaggedMachine } from "./machines.js";
 import type { ServerRun } from "./run.js";
@@ -12,6 +12,10 @@ export interface Workload {
   databaseOf(server: SimulatedServer): WorkloadDatabase | null;
   /** Returns null if the nodes run without stores. */
   storesOf(cluster: SimulatedCluster): WorkloadStores | null;
+  /** Called before the servers start. */
+  prepare(cluster: SimulatedCluster): void;
+  /** Called before a node starts. */
+  observeRun(run: ServerRun): void;
 }
 
 /** The database in which a server keeps its state. */
@@ -35,9 +39,8 @@ export interface WorkloadStores {
     /** True while nothing can be committed unless all members are up. */
     readonly needsAllMembers: boolean;
   };
-  /** Null unless one server has a wrong reducer on purpose. It knows which alarms and failures that causes. */
+  /** Null unless one server has a wrong reducer on purpose. It knows which verdicts and failures that causes. */
   readonly wrongReducer: {
-    explains(id: NodeId, event: RaftEvent): boolean;
     explainsRefusal(id: NodeId, error: string): boolean;
     isFoundBy(comparison: Comparison, index: LogIndex): boolean | null;
   } | null;

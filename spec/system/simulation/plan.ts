@@ -1,4 +1,4 @@
-import { Dice, planOf, type SimulationPlan, suitsStores } from "../../../lib/testing/simulation/plan.js";
+import { Dice, planOf, type Range, type SimulationPlan, suitsStores } from "../../../lib/testing/simulation/plan.js";
 
 /** What runs on the servers. The seed decides each field that a test leaves out. */
 export interface WorkloadPlan {
@@ -29,7 +29,10 @@ export interface WorkloadPlan {
 
 export type StoresPlan = Omit<WorkloadPlan, "workload" | "databaseShare">;
 
-export type Plan = SimulationPlan & WorkloadPlan;
+export interface Plan extends SimulationPlan, WorkloadPlan {
+  /** Half of the forwarded reads take this long to reach the leader, so they outlive terms and disks. No seed sets it. */
+  readonly lateReadMs?: Range;
+}
 
 export function workloadPlanOf(seed: number): WorkloadPlan {
   const plan = planOf(seed);

@@ -5,6 +5,7 @@ import { InvariantViolation } from "../../../lib/testing/invariants.js";
 import { planOf } from "../../../lib/testing/simulation/plan.js";
 import { SimulatedCluster } from "../../../lib/testing/simulated-cluster.js";
 import { defined } from "../../support/defined.js";
+import { watchForAlarms } from "../../system/simulation/invariants/alarms.js";
 import { MACHINES } from "../../system/simulation/machines.js";
 
 const BLOCKED_MS = 3_000;
@@ -15,7 +16,14 @@ function calmCluster(): SimulatedCluster {
     seed: 1,
     nodes: 2,
     machine: MACHINES.journal,
-    workload: { databaseOf: () => null, storesOf: () => null },
+    workload: {
+      databaseOf: () => null,
+      storesOf: () => null,
+      prepare: () => undefined,
+      observeRun(run) {
+        watchForAlarms(run, null);
+      },
+    },
     plan: {
       ...planOf(1),
       link: { lossRate: 0, duplicateRate: 0, delayMs: [1, 1] },
