@@ -61,14 +61,6 @@ export interface ObservedRun {
   readonly metrics: () => RaftMetrics;
 }
 
-export interface InvariantsOptions {
-  /**
-   * Set to false if clocks may drift apart by more than `leaseDriftMargin`. Two leaders can then hold a lease at the
-   * same time, so the lease check is skipped. Default true.
-   */
-  readonly areLeasesSafe?: boolean;
-}
-
 /**
  * Checks the properties of Raft over a whole cluster. The caller passes in every node's turns (from the node option
  * `turnObserver`), events and metrics. The checks also read the disks. If a property does not hold, the method that
@@ -82,13 +74,14 @@ export class Invariants {
   readonly #servers = new Map<NodeId, ServerRecord>();
   readonly #leaders = new Map<Term, NodeId>();
   readonly #quorums = new Quorums(this.log, this.#servers);
-  readonly #areLeasesSafe: boolean;
   /** The runs that have asked for the leader's state in place of their own, and have not got it yet. */
   readonly #wantingState = new WeakSet<object>();
 
-  constructor(options: InvariantsOptions = {}) {
-    this.#areLeasesSafe = options.areLeasesSafe ?? true;
-  }
+  /**
+   * @param areLeasesSafe false if clocks may drift apart by more than `leaseDriftMargin`. Two leaders can then hold a
+   * lease at the same time, so the lease check is skipped.
+   */
+  constructor(private readonly areLeasesSafe = true) {}
 
   /** Call this before the first run of a server. The id must be new: ids are never reused. */
   addServer(id: NodeId, image: DiskImage): void {
@@ -218,7 +211,7 @@ export class Invariants {
     persistedStateNeverGoesBack(server);
     if (run.delivery === "at once") foldEqualsState(id, run, status);
     else if (run.delivery === "late") expectLateTurn(run, turn.events, status);
-    if (this.#areLeasesSafe) leaseExclusivity(this.#servers, id, status);
+    if (this.areLeasesSafe) leaseExclusivity(this.#servers, id, status);
   }
 
   /**
@@ -333,11 +326,8 @@ export class Invariants {
 
   #run(id: NodeId): RunRecord {
     const { run } = this.#server(id);
-    if (run === null)
-      throw new InvariantViolation(
-        "no node acts after the end of its run",
-        `${id} takes a turn or publishes an event although its run is over`,
-      );
+    const finding = (): string => `${id} takes a turn or publishes an event although its run is over`;
+    must(run !== null, "no node acts after the end of its run", finding);
     return run;
   }
 }
@@ -445,31 +435,28 @@ export class ServerRecord {
  */
 export class ShadowLog {
   readonly #entries: Entry[];
-  #base: LogId;
 
-  constructor(base: LogId, entries: Iterable<Entry>) {
-    this.#base = base;
+  constructor(
+    /** The index and term of the entry that precedes the first entry of this log. */
+    public base: LogId,
+    entries: Iterable<Entry>,
+  ) {
     this.#entries = [...entries];
   }
 
-  /** The index and term of the entry that precedes the first entry of this log. */
-  get base(): LogId {
-    return this.#base;
-  }
-
   get last(): LogId {
-    return this.#entries[this.#entries.length - 1] ?? this.#base;
+    return this.#entries.at(-1) ?? this.base;
   }
 
   /** The entry at an index; undefined if the log does not have the entry. */
   at(index: LogIndex): Entry | undefined {
-    return this.#entries[index - this.#base.index - 1];
+    return this.#entries[index - this.base.index - 1];
   }
 
   /** Removes the entries after `index`. If `index` is below `base`, removes nothing and returns false. */
   truncateAfter(index: LogIndex): boolean {
-    if (index < this.#base.index) return false;
-    this.#entries.length = Math.min(this.#entries.length, index - this.#base.index);
+    if (index < this.base.index) return false;
+    this.#entries.length = Math.min(this.#entries.length, index - this.base.index);
     return true;
   }
 
@@ -479,7 +466,7 @@ export class ShadowLog {
 
   /** Empties the log, because a snapshot that ends at `base` has replaced it. */
   restart(base: LogId): void {
-    this.#base = base;
+    this.base = base;
     this.#entries.length = 0;
   }
 }

@@ -83,16 +83,9 @@ export const SHARED_CASES: readonly MachineCase<Subject>[] = [
         const restored = await bench.fresh();
         await restored.restore(await original.beginSnapshot()());
         same(await restored.state(), await original.state(), `state restored after ${middle} commands`);
-        same(
-          await restored.apply(middle, bench.size),
-          await original.apply(middle, bench.size),
-          `results after a restore at ${middle}`,
-        );
-        same(
-          await restored.state(),
-          await original.state(),
-          `state after a restore at ${middle} and the remaining commands`,
-        );
+        const when = `after a restore at ${middle}`;
+        same(await restored.apply(middle, bench.size), await original.apply(middle, bench.size), `results ${when}`);
+        same(await restored.state(), await original.state(), `state ${when} and the remaining commands`);
       }
     },
   ],

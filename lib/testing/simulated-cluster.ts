@@ -112,7 +112,7 @@ export class SimulatedCluster {
     this.clock = new VirtualClock({ granularityMs: plan.granularityMs });
     this.network = new MemoryNetwork({ clock: this.clock, seed: this.#dice.seedFor("network") });
     this.network.setFaults(plan.link);
-    this.invariants = new Invariants(plan);
+    this.invariants = new Invariants(plan.areLeasesSafe);
     const { log } = this.invariants;
     this.history = new ClientHistory(machine, machine.valueCodec ?? msgpackCodec(), () => log.commitIndex);
     const ids = Array.from({ length: nodes }, (_, i) => `n${i + 1}`);

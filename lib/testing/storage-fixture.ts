@@ -3,7 +3,7 @@ import type { RecoveredState, Storage, StorageIdentity } from "../base/ports.js"
 import { configurationOf, encodeConfiguration } from "../core/configuration.js";
 import { EMPTY_PAYLOAD, type Entry, type LogIndex, type Term } from "../core/entry.js";
 import type { SnapshotMeta } from "../core/messages.js";
-import type { HardState } from "../core/turn.js";
+import type { DurableWrite } from "../core/turn.js";
 
 /** A place for the data of one test case, such as a directory. It is empty at first. */
 export interface StorageFixture {
@@ -52,12 +52,6 @@ export async function runCase(newFixture: NewFixture, body: StoreCase["body"]): 
   }
 }
 
-interface WriteParts {
-  readonly hardState?: HardState;
-  readonly truncateAfter?: LogIndex;
-  readonly entries?: readonly Entry[];
-}
-
 /** The storage under test, with helpers for the cases. */
 export class Store {
   storage: Storage;
@@ -85,13 +79,8 @@ export class Store {
     return await this.open();
   }
 
-  write(parts: WriteParts): Promise<void> {
-    return this.storage.append({
-      id: ++this.#writes,
-      hardState: parts.hardState ?? null,
-      truncateAfter: parts.truncateAfter ?? null,
-      entries: parts.entries ?? [],
-    });
+  write({ hardState = null, truncateAfter = null, entries = [] }: Partial<Omit<DurableWrite, "id">>): Promise<void> {
+    return this.storage.append({ id: ++this.#writes, hardState, truncateAfter, entries });
   }
 
   async save(last: LogIndex, term: Term, content: Uint8Array, replaceLog = false): Promise<SnapshotMeta> {

@@ -21,8 +21,6 @@ import {
 } from "./storage-fixture.js";
 import { RANDOM_CASES } from "./storage-model.js";
 
-export type { StorageFixture } from "./storage-fixture.js";
-
 /**
  * Tests that a storage adapter keeps the contract of `Storage`. Returns cases for any test runner.
  *
@@ -35,12 +33,8 @@ export type { StorageFixture } from "./storage-fixture.js";
  * ```
  */
 export function storageSuite(newFixture: () => StorageFixture | Promise<StorageFixture>): readonly ComplianceCase[] {
-  return [...LOG_CASES, ...SNAPSHOT_CASES, ...COMMIT_CASES, ...LIFECYCLE_CASES, ...RANDOM_CASES].map(
-    ({ name, body }) => ({
-      name,
-      run: () => runCase(newFixture, body),
-    }),
-  );
+  const cases = [...LOG_CASES, ...SNAPSHOT_CASES, ...COMMIT_CASES, ...LIFECYCLE_CASES, ...RANDOM_CASES];
+  return cases.map(({ name, body }) => ({ name, run: () => runCase(newFixture, body) }));
 }
 
 /** Appending, truncating, reading and compacting. */
@@ -101,13 +95,8 @@ const LOG_CASES: readonly StoreCase[] = [
     assert.deepEqual((await store.crash()).hardState, { term: 3, votedFor: "b", promiseMs: 60_000 });
     await store.write({ hardState: { term: 4, votedFor: null }, entries: [noop(1, 4)] });
     const state = await store.crash();
-    assert.deepEqual(
-      [state.hardState, state.lastLog],
-      [
-        { term: 4, votedFor: null },
-        { index: 1, term: 4 },
-      ],
-    );
+    assert.deepEqual(state.hardState, { term: 4, votedFor: null });
+    assert.deepEqual(state.lastLog, { index: 1, term: 4 });
   }),
 
   storeCase("concurrent writes become durable and resolve in the order of the calls", async (store) => {
@@ -128,16 +117,11 @@ const LOG_CASES: readonly StoreCase[] = [
     const expected = [...commands(1, 42, 1), ...commands(43, 60, 2)];
     assertEntries(await store.readAll(1, 60), expected);
     const state = await store.crash();
-    assert.deepEqual(
-      [state.lastLog, state.terms],
-      [
-        { index: 60, term: 2 },
-        [
-          { term: 1, first: 1 },
-          { term: 2, first: 43 },
-        ],
-      ],
-    );
+    assert.deepEqual(state.lastLog, { index: 60, term: 2 });
+    assert.deepEqual(state.terms, [
+      { term: 1, first: 1 },
+      { term: 2, first: 43 },
+    ]);
     assertEntries(await store.readAll(1, 60), expected);
   }),
 
@@ -211,13 +195,8 @@ const LOG_CASES: readonly StoreCase[] = [
     await store.storage.compact(10);
     await store.storage.compact(399);
     const state = await store.crash();
-    assert.deepEqual(
-      [state.compacted, state.lastLog],
-      [
-        { index: 399, term: 1 },
-        { index: 600, term: 2 },
-      ],
-    );
+    assert.deepEqual(state.compacted, { index: 399, term: 1 });
+    assert.deepEqual(state.lastLog, { index: 600, term: 2 });
     assert.deepEqual(state.terms, [
       { term: 1, first: 400 },
       { term: 2, first: 501 },
@@ -236,13 +215,8 @@ const LOG_CASES: readonly StoreCase[] = [
     assert.deepEqual([state.compacted, state.lastLog, state.terms], [{ index: 5, term: 1 }, { index: 5, term: 1 }, []]);
     await store.write({ entries: commands(6, 7, 2) });
     state = await store.reopen();
-    assert.deepEqual(
-      [state.compacted, state.lastLog],
-      [
-        { index: 5, term: 1 },
-        { index: 7, term: 2 },
-      ],
-    );
+    assert.deepEqual(state.compacted, { index: 5, term: 1 });
+    assert.deepEqual(state.lastLog, { index: 7, term: 2 });
     assertEntries(await store.readAll(6, 7), commands(6, 7, 2));
   }),
 

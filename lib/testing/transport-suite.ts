@@ -56,14 +56,11 @@ interface Host {
 /** The transports of one case, with the messages and connection changes that each has emitted. */
 class TransportBench {
   readonly #transports: Transport[] = [];
-  readonly #fixture: TransportFixture;
 
-  constructor(fixture: TransportFixture) {
-    this.#fixture = fixture;
-  }
+  constructor(private readonly fixture: TransportFixture) {}
 
   create(id: NodeId): Transport {
-    const transport = this.#fixture.create(id);
+    const transport = this.fixture.create(id);
     this.#transports.push(transport);
     return transport;
   }
@@ -75,7 +72,7 @@ class TransportBench {
     transport.messages.subscribe((inbound) => received.push(inbound));
     transport.connections.subscribe((change) => changes.push(change));
     await transport.start({ clusterId, nodeId: id });
-    return { id, transport, address: this.#fixture.addressOf(id, transport), received, changes };
+    return { id, transport, address: this.fixture.addressOf(id, transport), received, changes };
   }
 
   /** Starts one transport for each id, makes them each other's peers, and waits until all are connected. */
@@ -360,16 +357,10 @@ function plain(value: unknown): unknown {
 
 /** Consecutive command entries of one term. The first payload is filled with 0s, the second with 1s, and so on. */
 export function sampleEntries(first: number, count: number, payloadBytes: number, fill = 0): Entry[] {
-  const entries: Entry[] = [];
-  for (let place = 0; place < count; place += 1) {
-    entries.push({
-      index: first + place,
-      term: 3,
-      kind: "command",
-      payload: new Uint8Array(payloadBytes).fill(fill + place),
-    });
-  }
-  return entries;
+  return Array.from({ length: count }, (_, place) => {
+    const payload = new Uint8Array(payloadBytes).fill(fill + place);
+    return { index: first + place, term: 3, kind: "command", payload };
+  });
 }
 
 /** An append message with these entries. `previous` is the entry before the first of them. */
@@ -394,6 +385,9 @@ export function sampleMessages(longestBytes = 70_000): readonly PeerMessage[] {
     voters: ["a", "b"],
   };
   const snapshot = { last, configuration, configurationIndex: 12, bytes: 5_000_000_000 };
+  const chunk = { type: "installSnapshot", term: 9, snapshot } as const;
+  const receipt = { type: "installSnapshotReply", term: 9, round: 8, last } as const;
+  const data = new Uint8Array(1000).fill(8);
   const mixed: Entry[] = [
     { index: large - 3, term: 2, kind: "noop", payload: EMPTY_PAYLOAD },
     { index: large - 2, term: 300, kind: "command", payload: new Uint8Array(longestBytes).fill(5) },
@@ -418,50 +412,10 @@ export function sampleMessages(longestBytes = 70_000): readonly PeerMessage[] {
     { type: "appendRejected", term: 9, round: 3, rejected: 128, hint: { index: 65_536, term: 4 } },
     { type: "heartbeat", term: 9, round: 4, commit: 256 },
     { type: "heartbeatReply", term: 9, round: 5, willing: false, promiseMs: 100, full: true },
-    {
-      type: "installSnapshot",
-      term: 9,
-      round: 6,
-      snapshot,
-      attempt: large,
-      offset: 4_999_999_000,
-      data: new Uint8Array(1000).fill(8),
-      checksum: 0xffffffff,
-      done: true,
-    },
-    {
-      type: "installSnapshot",
-      term: 9,
-      round: 7,
-      snapshot,
-      attempt: 1,
-      offset: 0,
-      data: EMPTY_PAYLOAD,
-      checksum: 0,
-      done: false,
-    },
-    {
-      type: "installSnapshotReply",
-      term: 9,
-      round: 8,
-      last,
-      attempt: 1,
-      received: 1000,
-      gap: true,
-      installed: false,
-      matched: 0,
-    },
-    {
-      type: "installSnapshotReply",
-      term: 9,
-      round: 8,
-      last,
-      attempt: 0,
-      received: 5_000_000_000,
-      gap: false,
-      installed: true,
-      matched: large,
-    },
+    { ...chunk, round: 6, attempt: large, offset: 4_999_999_000, data, checksum: 0xffffffff, done: true },
+    { ...chunk, round: 7, attempt: 1, offset: 0, data: EMPTY_PAYLOAD, checksum: 0, done: false },
+    { ...receipt, attempt: 1, received: 1000, gap: true, installed: false, matched: 0 },
+    { ...receipt, attempt: 0, received: 5_000_000_000, gap: false, installed: true, matched: large },
     { type: "timeoutNow", term: 9, history: 1, incarnation: large },
     {
       type: "introduction",

@@ -2,7 +2,7 @@ import { existsSync, mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { FileStorage } from "../../lib/node/storage/file.js";
-import type { StorageFixture } from "../../lib/testing/storage-suite.js";
+import type { StorageFixture } from "../../lib/testing/storage-fixture.js";
 
 /** Makes a new directory inside the system's temporary directory. */
 export function temporaryDirectory(): string {

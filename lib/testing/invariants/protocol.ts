@@ -4,6 +4,7 @@ import type { RaftEventBody } from "../../core/events.js";
 import type { RaftMessage } from "../../core/messages.js";
 import type { CoreStatus } from "../../core/state.js";
 import type { TurnOutput } from "../../core/turn.js";
+import type { BodyOf } from "../../events/metrics-rules.js";
 import type { ObservedTurn } from "../../node/engine/turn-loop.js";
 import { must, type RunRecord, type ServerRecord, type ShadowLog } from "../invariants.js";
 import {
@@ -91,8 +92,8 @@ export function durableBeforeSent(server: ServerRecord, run: RunRecord, to: Node
       `${id} sends ${to} a ${message.type} of term ${message.term}; the term on its disk is ${image.hardState.term}`,
   );
   server.sentTerm = Math.max(server.sentTerm, message.term);
-  if (message.type === "voteRequest" || (message.type === "voteReply" && message.granted)) {
-    const vote = message.type === "voteRequest" ? id : to;
+  const vote = voteIn(message, id, to);
+  if (vote !== null) {
     const { term, votedFor } = image.hardState;
     must(
       term === message.term && votedFor === vote,
@@ -111,6 +112,12 @@ export function durableBeforeSent(server: ServerRecord, run: RunRecord, to: Node
   }
   const isReply = message.type === "appendReply" || (message.type === "installSnapshotReply" && message.installed);
   if (isReply && message.matched > 0) durableThrough(server, run, to, message.matched);
+}
+
+/** The candidate for which the sender votes with this message; null if the message is no vote. */
+function voteIn(message: RaftMessage, from: NodeId, to: NodeId): NodeId | null {
+  if (message.type === "voteRequest") return from;
+  return message.type === "voteReply" && message.granted ? to : null;
 }
 
 function durableThrough(server: ServerRecord, run: RunRecord, to: NodeId, matched: LogIndex): void {
@@ -137,9 +144,8 @@ function durableThrough(server: ServerRecord, run: RunRecord, to: NodeId, matche
 /** §5.2: "each server will vote for at most one candidate in a given term", also after a crash. */
 export function oneVotePerTerm(server: ServerRecord, output: TurnOutput): void {
   for (const { to, message } of output.messages) {
-    const isVote = message.type === "voteRequest" || (message.type === "voteReply" && message.granted);
-    if (!isVote) continue;
-    const vote = message.type === "voteRequest" ? server.id : to;
+    const vote = voteIn(message, server.id, to);
+    if (vote === null) continue;
     const other = server.votes.get(message.term) ?? vote;
     must(
       other === vote,
@@ -178,17 +184,11 @@ export function termAndCommitAreMonotonic(server: ServerRecord, before: CoreStat
     property,
     () => `${server.id} goes from term ${before?.term ?? server.sentTerm} to ${status.term}`,
   );
+  const keeps = (name: string, from: LogIndex, to: LogIndex): void =>
+    must(to >= from, property, () => `${server.id} takes its ${name} index back from ${from} to ${to}`);
   if (before !== null) {
-    must(
-      status.committed.index >= before.committed.index,
-      property,
-      () => `${server.id} takes its commit index back from ${before.committed.index} to ${status.committed.index}`,
-    );
-    must(
-      status.applied.index >= before.applied.index,
-      property,
-      () => `${server.id} takes its applied index back from ${before.applied.index} to ${status.applied.index}`,
-    );
+    keeps("commit", before.committed.index, status.committed.index);
+    keeps("applied", before.applied.index, status.applied.index);
   }
   must(
     status.applied.index <= status.committed.index && status.committed.index <= status.lastLog.index,
@@ -403,11 +403,7 @@ export class Quorums {
   }
 
   /** State Machine Safety (§5.4.3), checked at commit time: all servers commit the same entry at an index. */
-  #commitsAgree(
-    id: NodeId,
-    run: Deciding,
-    event: { readonly from: number; readonly to: LogId; readonly term: Term },
-  ): void {
+  #commitsAgree(id: NodeId, run: Deciding, event: BodyOf<"CommitAdvanced">): void {
     for (let index = event.from + 1; index <= event.to.index; index += 1) {
       this.log.noteCommitted("State Machine Safety (§5.4.3)", id, index, run.log.at(index), event.term);
     }
@@ -417,11 +413,7 @@ export class Quorums {
    * §5.3, §5.4.2, §6: a leader commits only an entry of its own term, and only once the entry is on the disks of a
    * quorum.
    */
-  #commitsAreDurable(
-    id: NodeId,
-    inForce: Configuration,
-    { to, term }: { readonly to: LogId; readonly term: Term },
-  ): void {
+  #commitsAreDurable(id: NodeId, inForce: Configuration, { to, term }: BodyOf<"CommitAdvanced">): void {
     const property = "commits are of the own term and durable on a majority (§5.3, §5.4.2)";
     must(
       to.term === term,
@@ -501,22 +493,16 @@ export function operatorsAreAnsweredOnce(
     if (input.type === "changeMembership") unanswered.add(`change ${input.id}`);
     else if (input.type === "transfer") unanswered.add(`transfer ${input.id}`);
   }
-  for (const outcome of output.membershipOutcomes)
+  const answer = (request: string, outcome: object): void =>
     must(
-      unanswered.delete(`change ${outcome.id}`),
+      unanswered.delete(request),
       property,
       () =>
-        `${id} reports an outcome for change ${outcome.id}, but that request was never made ` +
+        `${id} reports an outcome for ${request}, but that request was never made ` +
         `or was already answered: ${JSON.stringify(outcome)}`,
     );
-  for (const outcome of output.transferOutcomes)
-    must(
-      unanswered.delete(`transfer ${outcome.id}`),
-      property,
-      () =>
-        `${id} reports an outcome for transfer ${outcome.id}, but that request was never made ` +
-        `or was already answered: ${JSON.stringify(outcome)}`,
-    );
+  for (const outcome of output.membershipOutcomes) answer(`change ${outcome.id}`, outcome);
+  for (const outcome of output.transferOutcomes) answer(`transfer ${outcome.id}`, outcome);
 }
 
 /** Checks the first turn of a run: after a clean stop, the state machine has all that it had before. */

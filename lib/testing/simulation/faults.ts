@@ -333,12 +333,7 @@ const FAULTS: Readonly<Record<FaultName, Fault>> = {
   }),
   /** The application computes without a break. A node with a thread of its own goes on meanwhile. */
   "busy application": onServer((server, cluster, dice) => {
-    const ms = dice.between(
-      dice.pick([
-        [10, 300],
-        [300, 3000],
-      ] as const),
-    );
+    const ms = dice.between(dice.chance(0.5) ? [10, 300] : [300, 3000]);
     cluster.note(`the application of ${server.id} is busy for ${ms.toFixed(0)} ms`);
     server.run?.block(ms);
   }),

@@ -8,7 +8,7 @@ import { must } from "../invariants.js";
 import type { SimulatedCluster } from "../simulated-cluster.js";
 import { isRefusal } from "./clients.js";
 import { Dice } from "./plan.js";
-import type { ServerRun } from "./run.js";
+import { isOneOf, type ServerRun } from "./run.js";
 
 /** Each slot is due on all of these schedules at once, so that one job can delay the start of the others. */
 const SCHEDULES = ["first", "second", "third"];
@@ -68,13 +68,7 @@ export class Jobs {
     };
     // Clocks differ, nodes stop, and disks stall. The schedule reports each of these.
     const onError = (error: unknown): void => {
-      if (!(
-        error instanceof JobError ||
-        error instanceof FatalError ||
-        isRefusal(error) ||
-        error instanceof ProposalIndeterminateError
-      ))
-        cluster.fail(error);
+      if (!isRefusal(error) && !isOneOf(error, [JobError, FatalError, ProposalIndeterminateError])) cluster.fail(error);
     };
     const options = { name, onError, clock: run.clock, handoverMs: 200, retryDelayMs: 50 };
     return onSchedule(run.node as ScheduleNode, "* * * * * *", job, options);

@@ -196,11 +196,8 @@ function switchOff(cluster: SimulatedCluster, servers: readonly SimulatedServer[
     server.staysOff = true;
     server.stop();
   }
-  return waitUntil(
-    cluster,
-    () => servers.every(({ run }) => run === null),
-    `${idsOf(servers).join(", ")} did not stop`,
-  );
+  const areOff = (): boolean => servers.every(({ run }) => run === null);
+  return waitUntil(cluster, areOff, `${idsOf(servers).join(", ")} did not stop`);
 }
 
 function switchOn(cluster: SimulatedCluster, servers: readonly SimulatedServer[]): Promise<void> {

@@ -7,7 +7,7 @@ import type { SimulatedCluster } from "../simulated-cluster.js";
 import { isIntact } from "./mistakes.js";
 import type { MembershipOperationName } from "./operators.js";
 import type { Dice } from "./plan.js";
-import type { ServerRun } from "./run.js";
+import { isOneOf, type ServerRun } from "./run.js";
 
 /** A change that was requested and may still be appended to the log. */
 interface OpenChange {
@@ -164,12 +164,8 @@ export class MembershipOperator {
 
 /** True if the error promises that the change has not happened and never will. */
 function isRefusal(error: unknown): error is Error {
-  return (
-    error instanceof NotLeaderError ||
-    error instanceof OverloadedError ||
-    error instanceof StoppedError ||
-    (error instanceof MembershipChangeError && error.outcome === "refused")
-  );
+  if (error instanceof MembershipChangeError) return error.outcome === "refused";
+  return isOneOf(error, [NotLeaderError, OverloadedError, StoppedError]);
 }
 
 /** The ids of all servers that the change mentions. */

@@ -10,7 +10,7 @@ import type { NodeId } from "../../core/entry.js";
 import type { SimulatedCluster } from "../simulated-cluster.js";
 import { MembershipOperator } from "./membership-operator.js";
 import { Dice } from "./plan.js";
-import type { ServerRun } from "./run.js";
+import { isOneOf, type ServerRun } from "./run.js";
 import { SnapshotFault } from "./server.js";
 
 /** The changes of the membership that a simulated operator asks for. */
@@ -176,10 +176,6 @@ export class Operators {
 
 function isMembershipOperation(name: OperationName): name is MembershipOperationName {
   return MEMBERSHIP_OPERATION_NAMES.some((each) => each === name);
-}
-
-function isOneOf(error: unknown, kinds: readonly (new (...args: never[]) => Error)[]): boolean {
-  return kinds.some((kind) => error instanceof kind);
 }
 
 /** True for the operations and faults that make the operators add or remove a server. */

@@ -3,6 +3,7 @@ import { hintedCommit } from "../../base/commit-hint.js";
 import type {
   Clock,
   ConnectionChange,
+  ExportedSnapshot,
   Inbound,
   PeerMessage,
   RecoveredState,
@@ -215,9 +216,7 @@ export class ProcessStorage implements Storage {
     return this.process.promise(this.storage.saveSnapshot(meta, chunks, options));
   }
 
-  async readSnapshot(
-    offset?: number,
-  ): Promise<{ readonly meta: SnapshotMeta; readonly chunks: AsyncIterable<Uint8Array> } | null> {
+  async readSnapshot(offset?: number): Promise<ExportedSnapshot | null> {
     const found = await this.process.promise(this.storage.readSnapshot(offset));
     return found === null ? null : { meta: found.meta, chunks: this.slowly(found.chunks) };
   }

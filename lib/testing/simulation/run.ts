@@ -88,6 +88,10 @@ export class ServerRun {
   }
 }
 
+export function isOneOf(error: unknown, kinds: readonly (new (...args: never[]) => Error)[]): error is Error {
+  return kinds.some((kind) => error instanceof kind);
+}
+
 export function errorName(error: unknown): string {
   if (error instanceof ProposalIndeterminateError) return `${error.name} (${error.reason})`;
   return error instanceof Error ? error.name : textOf(error);

@@ -31,12 +31,8 @@ export class Transcript {
   readonly #hash = new StructuralHash();
   readonly #tail: (TurnLine | string)[] = [];
   readonly #summary: (EventLine | string)[] = [];
-  #turns = 0;
-
   /** The number of turns of all nodes together. */
-  get turns(): number {
-    return this.#turns;
-  }
+  turns = 0;
 
   /** A hash of the whole run: equal for equal runs, on any machine. */
   get digest(): string {
@@ -53,13 +49,13 @@ export class Transcript {
   }
 
   turn(at: number, runId: string, turn: ObservedTurn): void {
-    this.#turns += 1;
+    this.turns += 1;
     this.#hash.add(runId);
     this.#hash.add(turn.now);
     this.#hash.add(turn.inputs);
     this.#hash.add(turn.output);
     this.#hash.add(turn.events);
-    this.#keep({ at, number: this.#turns, runId, turn });
+    this.#keep({ at, number: this.turns, runId, turn });
     for (const event of turn.events) if (SUMMARY_EVENTS.has(event.type)) this.#summary.push({ at, runId, event });
   }
 
@@ -162,7 +158,7 @@ function messageText(message: RaftMessage): string {
 }
 
 function rangeText(entries: readonly { readonly index: number; readonly term: number }[]): string {
-  const [first, last] = [entries[0], entries[entries.length - 1]];
+  const [first, last] = [entries[0], entries.at(-1)];
   if (first === undefined || last === undefined) return "no entries";
   return first === last ? `${first.index}/${first.term}` : `${first.index}/${first.term}…${last.index}/${last.term}`;
 }

@@ -1,11 +1,11 @@
-import { count, type CountFamily, type SimulationCounts } from "../../../lib/testing/simulation/transcript.js";
+import type { CountFamily, SimulationCounts } from "../../../lib/testing/simulation/transcript.js";
 
 const FAMILIES: readonly CountFamily[] = ["faults", "operations", "calls", "checked", "events", "inputs", "messages"];
 
 /** Adds `more` to `sum`. */
 export function addCounts(sum: SimulationCounts, more: SimulationCounts): void {
   for (const family of FAMILIES) {
-    for (const [name, times] of Object.entries(more[family])) count(sum, family, name, times);
+    for (const [name, times] of Object.entries(more[family])) sum[family][name] = (sum[family][name] ?? 0) + times;
   }
 }
 
