@@ -489,3 +489,13 @@ export function accessError(status: number, text: string): AccessError {
 export function jsonCall(body: unknown): HttpCall {
   return body === undefined ? {} : { body: JSON.stringify(body), headers: { "Content-Type": "application/json" } };
 }
+
+export type Params = Readonly<Record<string, string | number | undefined>>;
+
+/** The query of a URL, with its `?`. Empty if all parameters are undefined. */
+export function queryOf(params: Params): string {
+  const pairs = Object.entries(params).flatMap(([name, value]) =>
+    value === undefined ? [] : `${name}=${encodeURIComponent(value)}`,
+  );
+  return pairs.length === 0 ? "" : `?${pairs.join("&")}`;
+}

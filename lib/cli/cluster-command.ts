@@ -156,13 +156,8 @@ async function stopAll(cluster: LocalCluster, dataDir: string, { line, style }: 
   line();
   line("Stopping …");
   for (const { id, wasKilled, ...exit } of await cluster.stop(STOP_TIMEOUT_MS)) {
-    if (wasKilled)
-      line(
-        style(
-          "bad",
-          `${id} did not stop within ${STOP_TIMEOUT_MS / 1000} s and was killed; acknowledged writes are safe on disk`,
-        ),
-      );
+    const killed = `${id} did not stop within ${STOP_TIMEOUT_MS / 1000} s and was killed`;
+    if (wasKilled) line(style("bad", `${killed}; acknowledged writes are safe on disk`));
     else if (exit.code !== 0) line(style("bad", `${id} ${exitText(exit)}`));
   }
   line(`Stopped. The data is kept in ${dataDir}; the next start continues with it.`);

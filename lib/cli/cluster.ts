@@ -244,9 +244,10 @@ export interface Exit {
  * When the parent dies, the node shuts down cleanly.
  */
 export class NodeProcess {
-  readonly #child: ChildProcess;
+  readonly child: ChildProcess;
   readonly exited: Promise<Exit>;
-  #exit: Exit | null = null;
+  /** How the process ended; null while it runs. */
+  exit: Exit | null = null;
 
   constructor(
     readonly member: Pick<NodePlan, "id" | "args" | "logFile" | "launcher">,
@@ -256,31 +257,26 @@ export class NodeProcess {
     const log = openLog(member.logFile);
     const [file = process.execPath, ...args] = [...(member.launcher ?? []), process.execPath, script, ...member.args];
     const env = { ...process.env, RXRAFT_SECRET: undefined }; // it is meant for another cluster
-    this.#child = spawn(file, args, { env, stdio: ["ignore", log, log, "ipc"], detached: true, windowsHide: true });
+    this.child = spawn(file, args, { env, stdio: ["ignore", log, log, "ipc"], detached: true, windowsHide: true });
     closeSync(log);
     this.exited = new Promise((resolve) => {
       const end = (exit: Exit): void => {
-        this.#exit ??= exit;
-        resolve(this.#exit);
+        this.exit ??= exit;
+        resolve(this.exit);
       };
-      this.#child.once("exit", (code, signal) => end({ code, signal }));
-      this.#child.once("error", () => end({ code: null, signal: null }));
+      this.child.once("exit", (code, signal) => end({ code, signal }));
+      this.child.once("error", () => end({ code: null, signal: null }));
     });
   }
 
   get pid(): number | null {
-    return this.#child.pid ?? null;
-  }
-
-  /** How the process ended; null while it runs. */
-  get exit(): Exit | null {
-    return this.#exit;
+    return this.child.pid ?? null;
   }
 
   /** Resolves when the node serves HTTP. @throws {CliError} quoting the log file, if the process ends first. */
   async ready(): Promise<void> {
     const isReady = new Promise<null>((resolve) =>
-      this.onMessage((message) => {
+      this.child.on("message", (message) => {
         if ((message as { type?: unknown } | null)?.type === "ready") resolve(null);
       }),
     );
@@ -292,27 +288,12 @@ export class NodeProcess {
     );
   }
 
-  /** Calls `listener` with each message that the process sends over IPC. */
-  onMessage(listener: (message: unknown) => void): void {
-    this.#child.on("message", listener);
-  }
-
-  /** Sends a message over IPC, unless the process has ended. */
-  send(message: object): void {
-    if (this.#child.connected) this.#child.send(message, () => undefined); // `exited` reports a dead process
-  }
-
-  /** Sends a signal, unless the process has ended. */
-  signal(signal: NodeJS.Signals): void {
-    if (this.#exit === null) this.#child.kill(signal);
-  }
-
   /**
    * Asks the process to stop by closing its IPC channel, and kills it if it still runs after `deadlineMs`. SIGTERM would
    * not do: on Windows, it ends a process at once.
    */
   stop(deadlineMs: number): Promise<Exit & { readonly wasKilled: boolean }> {
-    if (this.#child.connected) this.#child.disconnect();
+    if (this.child.connected) this.child.disconnect();
     return this.exitWithin(deadlineMs);
   }
 
@@ -330,7 +311,7 @@ export class NodeProcess {
 
   /** Sends SIGKILL. The process ends at once, without any clean-up. */
   kill(): void {
-    this.signal("SIGKILL");
+    this.child.kill("SIGKILL");
   }
 }
 

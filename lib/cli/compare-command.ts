@@ -10,7 +10,7 @@ import {
   print,
   table,
 } from "./client-command.js";
-import { type ClusterClient, jsonOf, refusalOf, REPLY_MARGIN_MS } from "./cluster-client.js";
+import { type ClusterClient, jsonCall, jsonOf, refusalOf, REPLY_MARGIN_MS } from "./cluster-client.js";
 import { NO_ANSWER_ADVICE } from "./status-command.js";
 import { type Survey, survey } from "./survey.js";
 import { CliError, EXIT, shortMessageOf, type Style } from "./terminal.js";
@@ -75,7 +75,7 @@ function bestOf({ answers }: Survey): Member | null {
 }
 
 async function compareAt({ node, endpoint }: Member, cluster: ClusterClient, timeoutMs: number): Promise<Compared> {
-  const call = { body: JSON.stringify({ timeoutMs }), headers: { "Content-Type": "application/json" } };
+  const call = jsonCall({ timeoutMs });
   const reply = await cluster.named
     .send(endpoint, "POST", "/compare", { ...call, node, timeoutMs: timeoutMs + REPLY_MARGIN_MS })
     .catch((error: unknown) => {

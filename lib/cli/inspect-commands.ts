@@ -11,7 +11,7 @@ import {
   type ValuePage,
 } from "../remote/watch/inspection.js";
 import { type ClientCommand, type ClientContext, print, table } from "./client-command.js";
-import { jsonOf, refusalError, refusalOf } from "./cluster-client.js";
+import { jsonOf, type Params, queryOf, refusalError, refusalOf } from "./cluster-client.js";
 import { followStream } from "./follow-stream.js";
 import type { HttpReply } from "./http-client.js";
 import { CliError, EXIT, interruptedExit, type Style, unlessInterrupted } from "./terminal.js";
@@ -70,20 +70,15 @@ export const queryCommand: ClientCommand = {
   run: (context) => {
     const [name, argument] = context.args;
     const { path } = context.flags;
-    return printPage(context, "/query.json", {
-      name,
-      argument: argument === undefined ? argument : asJson(argument),
-      path,
-    });
+    const json = argument === undefined ? undefined : asJson(argument);
+    return printPage(context, "/query.json", { name, argument: json, path });
   },
 };
-
-type Params = Readonly<Record<string, string | number | undefined>>;
 
 async function printPage(context: ClientContext, resource: string, params: Params): Promise<number> {
   const { offset, consistency, maxStalenessMs } = context.flags;
   const limit = context.flags.limit && Math.min(context.flags.limit, MAX_PAGE_ITEMS);
-  const url = urlOf(resource, { ...params, offset, limit, consistency, maxStalenessMs });
+  const url = resource + queryOf({ ...params, offset, limit, consistency, maxStalenessMs });
   const page = jsonOf(unlessOff(await context.cluster.anyNode("GET", url))) as ValuePage;
   print(context, page, () => linesOf(page, context.terminal.style));
   if (page.next !== null && context.flags.json !== true)
@@ -100,7 +95,8 @@ function linesOf({ path, entries, value, size }: ValuePage, style: Style): strin
 
 async function printTransitions(context: ClientContext, interrupt: AbortSignal): Promise<void> {
   const { cluster, args, flags, notes } = context;
-  const sources = new TransitionSources(context, urlOf("/transitions", { match: args.join(" "), since: flags.since }));
+  const query = queryOf({ match: args.join(" "), since: flags.since });
+  const sources = new TransitionSources(context, `/transitions${query}`);
   let left = flags.count ?? Infinity;
   await cluster.learnMembers();
   await followStream(context, interrupt, {
@@ -149,13 +145,6 @@ function unlessOff(reply: HttpReply): HttpReply {
   throw new CliError(
     "the node shows no data; give its opsHandler the option `inspect: true`, and check the path in --endpoint",
   );
-}
-
-function urlOf(resource: string, params: Params): string {
-  const pairs = Object.entries(params).flatMap(([name, value]) =>
-    value === undefined ? [] : [[name, String(value)] as [string, string]],
-  );
-  return `${resource}?${new URLSearchParams(pairs).toString()}`;
 }
 
 function asJson(argument: string): string {

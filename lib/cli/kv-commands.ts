@@ -9,7 +9,7 @@ import {
   printJson,
   table,
 } from "./client-command.js";
-import { jsonOf, refusalError } from "./cluster-client.js";
+import { jsonOf, queryOf, refusalError } from "./cluster-client.js";
 import type { HttpCall, HttpReply } from "./http-client.js";
 import { CliError, EXIT } from "./terminal.js";
 
@@ -57,7 +57,8 @@ export const getCommand: ClientCommand = {
   ],
   run: async (context) => {
     const [key = ""] = context.args;
-    const reply = await ask(context, "GET", `${kvPath(key)}${queryOf(readParams(context.flags))}`);
+    const { consistency, maxStalenessMs } = context.flags;
+    const reply = await ask(context, "GET", `${kvPath(key)}${queryOf({ consistency, maxStalenessMs })}`);
     if (reply.status !== 200) throw refusalError(reply);
     const { headers, body } = reply;
     if (context.flags.json === true) {
@@ -111,15 +112,12 @@ interface ListPage {
 
 /** Joins as many pages as --limit needs. Each page is a read of its own. */
 async function listKeys(context: ClientContext): Promise<ListPage> {
-  const {
-    args: [prefix = ""],
-    flags,
-  } = context;
+  const [prefix = ""] = context.args;
+  const { limit: wanted = DEFAULT_LIST_LIMIT, consistency, maxStalenessMs } = context.flags;
   const entries: ListPage["entries"][number][] = [];
-  const wanted = flags.limit ?? DEFAULT_LIST_LIMIT;
-  for (let { after } = flags; ;) {
+  for (let { after } = context.flags; ;) {
     const limit = Math.min(wanted - entries.length, KV_LIMITS.maxPageEntries);
-    const query = queryOf({ prefix, after, limit, ...readParams(flags) });
+    const query = queryOf({ prefix, after, limit, consistency, maxStalenessMs });
     const page = jsonOf(await ask(context, "GET", `/kv${query}`)) as ListPage;
     entries.push(...page.entries);
     if (page.next === null || entries.length >= wanted) return { entries, next: page.next };
@@ -156,15 +154,4 @@ function preconditionOf({ ifAbsent, ifRevision }: ClientFlags): Record<string, s
     throw new CliError("--if-absent and --if-revision exclude each other", EXIT.usage);
   if (ifAbsent === true) return { "If-None-Match": "*" };
   return ifRevision === undefined ? {} : { "If-Match": `"${ifRevision}"` };
-}
-
-function readParams({ consistency, maxStalenessMs }: ClientFlags): Record<string, string | number | undefined> {
-  return { consistency, maxStalenessMs };
-}
-
-function queryOf(params: Readonly<Record<string, string | number | undefined>>): string {
-  const pairs = Object.entries(params).flatMap(([name, value]) =>
-    value === undefined ? [] : `${name}=${encodeURIComponent(value)}`,
-  );
-  return pairs.length === 0 ? "" : `?${pairs.join("&")}`;
 }

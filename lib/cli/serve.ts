@@ -206,9 +206,8 @@ function protectionOf({ secret, nodeTls }: Credentials): { tls: TlsSource } | { 
 }
 
 /** --keep-entries defaults to the smaller of --snapshot-entries and the library's default. */
-function snapshotPolicyOf({ snapshotEntries: entries, keepEntries }: ServeFlags): {
-  snapshotPolicy?: Partial<SnapshotPolicy>;
-} {
+function snapshotPolicyOf(flags: ServeFlags): { snapshotPolicy?: Partial<SnapshotPolicy> } {
+  const { snapshotEntries: entries, keepEntries } = flags;
   if (entries === undefined) return keepEntries === undefined ? {} : { snapshotPolicy: { keepEntries } };
   const kept = keepEntries ?? Math.min(entries, DEFAULT_SNAPSHOT_POLICY.keepEntries);
   return { snapshotPolicy: { entries, keepEntries: kept } };

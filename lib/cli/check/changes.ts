@@ -1,4 +1,3 @@
-import type { MembersReport } from "../../ops/http/member-report.js";
 import { ClusterClient } from "../cluster-client.js";
 import { exitText, leaderOf, metricsOf, type NodePlan, type NodeProcess, poll } from "../cluster.js";
 import type { HttpClient } from "../http-client.js";
@@ -46,11 +45,7 @@ const STOP_TIMEOUT_MS = 15_000;
 
 /** Transfers leadership and replaces a node over HTTP, like an operator. Any node can receive the requests. */
 export class Changes {
-  readonly #parts: ChangesParts;
-
-  constructor(parts: ChangesParts) {
-    this.#parts = parts;
-  }
+  constructor(private readonly parts: ChangesParts) {}
 
   async transfer(members: readonly NodePlan[]): Promise<Transferred> {
     const admin = this.#admin(members);
@@ -64,7 +59,7 @@ export class Changes {
 
   /** Starts `joiner` with an empty store, adds it, waits until it votes, then removes and stops a follower. */
   async replace(members: readonly NodePlan[], joiner: NodePlan): Promise<Replacement> {
-    const { cluster, client, signal, now, onJoined, onRemoved } = this.#parts;
+    const { cluster, client, signal, now, onJoined, onRemoved } = this.parts;
     const admin = this.#admin(members);
     const { member: leader } = await poll(() => leaderOf(client, members), signal, "a leader");
     // The new node gets a snapshot only if the leader has compacted its log.
@@ -79,11 +74,7 @@ export class Changes {
     const http = joiner.url.replace("http://", "");
     const add = { [joiner.id]: { address: `127.0.0.1:${joiner.raftPort}`, metadata: { http } } };
     await this.#change(admin, { add }, (ids) => ids.includes(joiner.id));
-    await poll(
-      () => this.#voters(admin, (ids) => ids.includes(joiner.id)),
-      signal,
-      `node ${joiner.id} to become a voter`,
-    );
+    await this.#untilVoters(admin, (ids) => ids.includes(joiner.id), `node ${joiner.id} to become a voter`);
     const promotedMs = now() - addedAt;
     const { counters } = await metricsOf(client, joiner);
     if (counters.snapshotsReceived === 0)
@@ -95,9 +86,9 @@ export class Changes {
     const removedAt = now();
     await this.#change(admin, { remove: [removed.id] }, (ids) => !ids.includes(removed.id));
     const removedMs = now() - removedAt;
-    const voters = await poll(
-      () => this.#voters(admin, (ids) => !ids.includes(removed.id)),
-      signal,
+    const voters = await this.#untilVoters(
+      admin,
+      (ids) => !ids.includes(removed.id),
       `node ${removed.id} to be removed`,
     );
     onRemoved(removed);
@@ -130,21 +121,21 @@ export class Changes {
       if (failures === MAX_ATTEMPTS) throw error;
       return null;
     };
-    return poll(() => attempt().catch(tryAgain), this.#parts.signal, what);
+    return poll(() => attempt().catch(tryAgain), this.parts.signal, what);
   }
 
-  /** The voters once the committed configuration has the change; null before that. */
-  async #voters(
-    admin: ClusterClient,
-    isWanted: (ids: readonly string[]) => boolean,
-  ): Promise<readonly string[] | null> {
-    const { effective, committed }: MembersReport = await admin.members();
-    const ids = effective.members.filter(({ role }) => role === "voter").map(({ id }) => id);
-    return committed.index === effective.index && !effective.isJoint && isWanted(ids) ? ids : null;
+  /** Resolves with the voters once the committed configuration has the change. */
+  #untilVoters(admin: ClusterClient, isWanted: (ids: readonly string[]) => boolean, goal: string): Promise<string[]> {
+    const look = async (): Promise<string[] | null> => {
+      const { effective, committed } = await admin.members();
+      const ids = effective.members.filter(({ role }) => role === "voter").map(({ id }) => id);
+      return committed.index === effective.index && !effective.isJoint && isWanted(ids) ? ids : null;
+    };
+    return poll(look, this.parts.signal, goal);
   }
 
   #admin(members: readonly NodePlan[]): ClusterClient {
-    const { client, now } = this.#parts;
+    const { client, now } = this.parts;
     return new ClusterClient({
       http: client,
       endpoints: members.map(({ url }) => url.replace("http://", "")),

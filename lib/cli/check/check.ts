@@ -46,15 +46,13 @@ const READERS_PER_NODE = 32;
 
 /** The steps of `--check`, in order. Each step prints its result. The first step that fails throws an error. */
 export class Check {
-  readonly #parts: CheckParts;
   /** The current members. */
   #members: readonly NodePlan[];
   /** The event trackers by node, including removed members. */
   readonly #trackers = new Map<string, GapTracker>();
   readonly #snapshots = new SnapshotWatch();
 
-  constructor(parts: CheckParts) {
-    this.#parts = parts;
+  constructor(private readonly parts: CheckParts) {
     this.#members = parts.cluster.members;
   }
 
@@ -70,7 +68,7 @@ export class Check {
 
   /** Stops every process. Checks that each exits with 0, and that its events end with `NodeStopped`. */
   async stopInOrder(deadlineMs: number): Promise<void> {
-    const { cluster, signal } = this.#parts;
+    const { cluster, signal } = this.parts;
     const exits = await cluster.stop(deadlineMs);
     for (const { id, wasKilled, ...exit } of exits) {
       if (wasKilled) throw new Error(`node ${id} did not stop within ${deadlineMs} ms`);
@@ -87,7 +85,7 @@ export class Check {
   }
 
   async #start(): Promise<void> {
-    const { cluster, client, signal, now } = this.#parts;
+    const { cluster, client, signal, now } = this.parts;
     const startedAt = now();
     await cluster.start();
     for (const member of cluster.members) this.#follow(member);
@@ -106,7 +104,7 @@ export class Check {
 
   /** Writes all keys. After half of them, kills the leader and starts it again. */
   async #writeThroughFailover(): Promise<WriteReport> {
-    const { cluster, client, keys, signal, now, terminal } = this.#parts;
+    const { cluster, client, keys, signal, now, terminal } = this.parts;
     const targets = cluster.members.map((member) => httpTarget(client, member));
     const acknowledgements = new Acknowledgements(now);
     const startedAt = now();
@@ -142,7 +140,7 @@ export class Check {
   }
 
   async #failOver(acknowledgements: Acknowledgements, onFailedOver: () => void): Promise<Failover> {
-    const { cluster, client, keys, signal, now } = this.#parts;
+    const { cluster, client, keys, signal, now } = this.parts;
     await unlessAborted(acknowledgements.reached(Math.floor(keys / 2)), signal);
     const { member, term } = await poll(() => leaderOf(client, cluster.members), signal, "a leader to kill");
     const writesBefore = acknowledgements.count;
@@ -158,7 +156,7 @@ export class Check {
 
   /** Transfers leadership and replaces a node, while a few clients write through all nodes. */
   async #changeWhileWriting(first: number): Promise<WriteReport> {
-    const { cluster, client, signal, now, joiner, terminal } = this.#parts;
+    const { cluster, client, signal, now, joiner, terminal } = this.parts;
     const targets: Target[] = this.#members.map((member) => httpTarget(client, member));
     let isDone = false;
     const writing = writeAll(targets, {
@@ -181,11 +179,10 @@ export class Check {
           this.#follow(member);
           targets.push(httpTarget(client, member));
         },
-        onRemoved: ({ id }) =>
-          targets.splice(
-            targets.findIndex((target) => target.id === id),
-            1,
-          ),
+        onRemoved: ({ id }) => {
+          const place = targets.findIndex((target) => target.id === id);
+          targets.splice(place, 1);
+        },
       }),
       joiner,
     ).finally(() => (isDone = true));
@@ -203,8 +200,8 @@ export class Check {
     const done = await changes.replace(this.#members, joiner);
     this.#members = [...this.#members.filter(({ id }) => id !== done.removed.id), joiner];
     const installed = await poll(
-      async () => this.#snapshots.installedOn(joiner.id),
-      this.#parts.signal,
+      async () => this.#snapshots.installed.get(joiner.id) ?? null,
+      this.parts.signal,
       `the event of ${joiner.id}'s snapshot`,
     );
     this.#say(
@@ -218,7 +215,7 @@ export class Check {
   }
 
   async #verify(written: Pick<WriteReport, "revisions">): Promise<void> {
-    const { client, signal, now, terminal } = this.#parts;
+    const { client, signal, now, terminal } = this.parts;
     const startedAt = now();
     const total = written.revisions.length * this.#members.length;
     const targets = this.#members.map((member) => httpTarget(client, member));
@@ -240,7 +237,7 @@ export class Check {
   }
 
   async #compareStates(): Promise<void> {
-    const { client, signal } = this.#parts;
+    const { client, signal } = this.parts;
     const members = this.#members;
     const settled = async (): Promise<readonly StateReport[] | null> => {
       const states = await Promise.all(members.map((member) => stateOf(client, member).catch(() => null)));
@@ -261,7 +258,7 @@ export class Check {
 
   /** Waits until each stream has delivered all events that its node has published. */
   async #drainEvents(): Promise<void> {
-    const { client, signal } = this.#parts;
+    const { client, signal } = this.parts;
     for (const member of this.#members) {
       const { seq, runId } = await metricsOf(client, member);
       const isThere = async (): Promise<true | null> => {
@@ -291,7 +288,7 @@ export class Check {
   #follow(member: NodePlan): void {
     const tracker = new GapTracker(member.id);
     this.#trackers.set(member.id, tracker);
-    const items = tailEvents(member.url, "since=start").pipe(takeUntil(fromEvent(this.#parts.signal, "abort")));
+    const items = tailEvents(member.url, "since=start").pipe(takeUntil(fromEvent(this.parts.signal, "abort")));
     items.subscribe((item) => {
       tracker.accept(item);
       this.#snapshots.accept(item);
@@ -299,7 +296,7 @@ export class Check {
   }
 
   #say(what: string, text: string): void {
-    const { terminal } = this.#parts;
+    const { terminal } = this.parts;
     terminal.progress("");
     terminal.line(`  ${terminal.style("bold", what.padEnd(9))}  ${text}`);
   }

@@ -23,15 +23,11 @@ export async function runCheck(
   const directory = mkdtempSync(join(data, "check-"));
   const ports = await findFree(8);
   const extraArgs = [
-    "--event-buffer",
-    String(EVENT_BUFFER),
-    "--snapshot-entries",
-    String(Math.ceil(keys / 4)),
-    "--keep-entries",
-    String(Math.ceil(keys / 20)),
-    "--quota-mib",
-    "1000000", // --keys alone decides how large the store gets
-  ];
+    ["--event-buffer", EVENT_BUFFER],
+    ["--snapshot-entries", Math.ceil(keys / 4)],
+    ["--keep-entries", Math.ceil(keys / 20)],
+    ["--quota-mib", 1_000_000], // --keys alone decides how large the store gets
+  ].flatMap((option) => option.map(String));
   const plan = { dataDir: directory, clusterId: "rxraft-check", extraArgs };
   const members = planCluster({ ...plan, raftPorts: ports.slice(0, 3), httpPorts: ports.slice(3, 6) });
   const joiner = planJoiner(plan, "d", ports[6] ?? 0, ports[7] ?? 0);

@@ -47,17 +47,14 @@ export class SnapshotWatch {
   saved = 0;
   /** The acknowledged snapshots, each with its sender, receiver and duration: `a → d in 12 ms`. */
   readonly sent: string[] = [];
-  /** The installed snapshots, each with its node and its last index. */
-  readonly installed: { readonly node: string; readonly through: number }[] = [];
+  /** For each node, the last index of the first snapshot that it has installed. */
+  readonly installed = new Map<string, number>();
 
   accept(item: TailItem): void {
     if (item.type === "SnapshotSaved") this.saved += 1;
     if (item.type === "SnapshotSent" && item.outcome === "acknowledged")
       this.sent.push(`${item.nodeId} → ${item.peer} in ${Math.round(item.ms)} ms`);
-    if (item.type === "SnapshotInstalled") this.installed.push({ node: item.nodeId, through: item.last.index });
-  }
-
-  installedOn(node: string): number | null {
-    return this.installed.find((each) => each.node === node)?.through ?? null;
+    if (item.type === "SnapshotInstalled" && !this.installed.has(item.nodeId))
+      this.installed.set(item.nodeId, item.last.index);
   }
 }

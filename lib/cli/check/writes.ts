@@ -205,17 +205,13 @@ export interface Failover {
  * Reports when a number of writes is acknowledged, or when the first write sent after a given moment is acknowledged.
  */
 export class Acknowledgements {
-  #count = 0;
+  count = 0;
   readonly #noted = new Subject<{ readonly count: number; readonly sentAtMs: number; readonly atMs: number }>();
 
   constructor(readonly now: () => number) {}
 
-  get count(): number {
-    return this.#count;
-  }
-
   note(count: number, sentAtMs: number): void {
-    this.#count = count;
+    this.count = count;
     this.#noted.next({ count, sentAtMs, atMs: this.now() });
   }
 

@@ -1,5 +1,5 @@
 import { once } from "node:events";
-import { createServer, type IncomingMessage, type Server, type ServerResponse } from "node:http";
+import { createServer, type IncomingMessage, type Server, type ServerResponse, STATUS_CODES } from "node:http";
 import { Server as HttpsServer, type ServerOptions } from "node:https";
 import type { AddressInfo, Socket } from "node:net";
 import { setImmediate as nextPass, setTimeout as sleep } from "node:timers/promises";
@@ -316,9 +316,8 @@ function refuseUnreadable(
 /** Builds a raw HTTP response, for writing directly to a socket whose request could not be parsed. */
 function rawResponse(status: 400 | 408 | 431, code: string, message: string): string {
   const { body } = new HttpProblem(status, code, message);
-  const reason = { 400: "Bad Request", 408: "Request Timeout", 431: "Request Header Fields Too Large" }[status];
   return [
-    `HTTP/1.1 ${status} ${reason}`,
+    `HTTP/1.1 ${status} ${STATUS_CODES[status]}`,
     "Connection: close",
     "Content-Type: application/json",
     `Content-Length: ${Buffer.byteLength(body)}`,

@@ -149,40 +149,24 @@ export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvA
   readonly [OWN_MACHINE] = true;
   readonly copiesState = true;
   readonly locksChanged = new Subject<void>();
-  readonly coordinationEvents = new CoordinationEvents(() => this.#coordination);
+  readonly coordinationEvents = new CoordinationEvents(() => this.coordination);
   /** Emits after a batch that had a command for a key, and when the `history` has been replaced. */
   readonly keysChanged = new Subject<void>();
   /** The quota bounds them, because they count in `footprint`. */
   readonly timers = new TimerTable({ all: Infinity, ofUser: Infinity });
-  #now = 0;
-  #coordination = new CoordinationTables();
-  #history = new ChangeHistory(0);
+  /** The greatest stamp so far; 0 until the first put with a TTL. */
+  now = 0;
+  /** The log index of the last command for a key. */
+  index = 0;
+  coordination = new CoordinationTables();
+  /** `reset` and `restore` replace the object. */
+  history = new ChangeHistory(0);
   #entries = new BTree<string, Stored>();
-  #index = 0;
   /** The total size of all keys (in UTF-8) and values, in bytes. */
   #bytes = 0;
 
   constructor() {
     this.coordinationEvents.watchTimers(this.timers);
-  }
-
-  /** The greatest stamp so far; 0 until the first put with a TTL. */
-  get now(): number {
-    return this.#now;
-  }
-
-  get coordination(): CoordinationTables {
-    return this.#coordination;
-  }
-
-  /** `reset` and `restore` replace the object. */
-  get history(): ChangeHistory {
-    return this.#history;
-  }
-
-  /** The log index of the last command for a key. */
-  get index(): number {
-    return this.#index;
   }
 
   /** An estimate of the memory that the store needs, in bytes. */
@@ -211,15 +195,15 @@ export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvA
     batch: readonly Committed<KvCommand | CoordinationCommand | FireCommand>[],
   ): readonly (KvResult | CoordinationResult | Fired)[] {
     for (const { index, command } of batch) checkCommandFormat(command, index);
-    const indexBefore = this.#index;
+    const indexBefore = this.index;
     const results = batch.map(({ index, command }) => {
-      if (isCoordinationCommand(command)) return this.#coordination.apply(command, index);
+      if (isCoordinationCommand(command)) return this.coordination.apply(command, index);
       return isFireCommand(command) ? this.#expire(index, command) : this.#execute(index, command);
     });
     this.timers.publish();
     this.coordinationEvents.noteBatch(batch);
     if (results.some(({ type }) => type === "locks")) this.locksChanged.next();
-    if (this.#index !== indexBefore) this.keysChanged.next();
+    if (this.index !== indexBefore) this.keysChanged.next();
     return results;
   }
 
@@ -229,11 +213,8 @@ export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvA
     switch (query.type) {
       case "get": {
         const stored = this.#entries.get(query.key);
-        return {
-          type: "entry",
-          index: this.#index,
-          entry: stored === undefined ? null : { key: query.key, ...stored },
-        };
+        const entry = stored === undefined ? null : { key: query.key, ...stored };
+        return { type: "entry", index: this.index, entry };
       }
       case "list":
         return this.#list(query);
@@ -265,8 +246,8 @@ export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvA
   snapshot(): AsyncIterable<Uint8Array> {
     // Capture the state now, because more commands may be applied before the chunks are read.
     const keys = this.timers.view().map(({ name, time }) => [name, time] as const);
-    const tables = { ...this.#coordination.view(), ...(this.#now > 0 && { expiry: { now: this.#now, keys } }) };
-    const chunks = encodeSnapshot(this.#index, this.#entries.clone(), tables);
+    const tables = { ...this.coordination.view(), ...(this.now > 0 && { expiry: { now: this.now, keys } }) };
+    const chunks = encodeSnapshot(this.index, this.#entries.clone(), tables);
     return (async function* () {
       yield* chunks;
     })();
@@ -283,25 +264,25 @@ export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvA
   }
 
   #load({ index, entries, tables }: Awaited<ReturnType<typeof decodeSnapshot>>): void {
-    this.#coordination = new CoordinationTables(tables);
+    this.coordination = new CoordinationTables(tables);
     this.#entries = entries;
-    this.#index = index;
+    this.index = index;
     this.#bytes = 0;
     for (const [key, stored] of entries.entries()) this.#bytes += sizeOf(key, stored);
-    this.#now = tables?.expiry?.now ?? 0;
+    this.now = tables?.expiry?.now ?? 0;
     this.timers.restore((tables?.expiry?.keys ?? []).map(([key, time]) => timerOf(key, time)));
     this.coordinationEvents.noteLoaded();
-    this.#history = new ChangeHistory(index);
+    this.history = new ChangeHistory(index);
     this.keysChanged.next();
   }
 
   #note(key: string, outcome: Change["outcome"], rest = 0): void {
     const bytes = footprintOf(key, typeof outcome === "string" ? NO_BYTES : outcome.value);
-    this.#history.add({ index: this.#index, rest, key, outcome, bytes });
+    this.history.add({ index: this.index, rest, key, outcome, bytes });
   }
 
   #execute(index: number, command: KvCommand): KvResult {
-    this.#index = index;
+    this.index = index;
     const problem = commandProblem(command);
     if (problem !== null) return { type: "refused", reason: problem };
     const current = this.#entries.get(command.key);
@@ -323,20 +304,20 @@ export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvA
 
   /** Returns its time. */
   #setTimer({ key, ttlMs, clusterTime }: TimedPut): number {
-    this.#now = Math.max(this.#now, clusterTime);
-    this.timers.set(timerOf(key, this.#now + ttlMs));
-    return this.#now + ttlMs;
+    this.now = Math.max(this.now, clusterTime);
+    this.timers.set(timerOf(key, this.now + ttlMs));
+    return this.now + ttlMs;
   }
 
   #expire(index: number, { limit, clusterTime }: FireCommand): Fired {
     const keys: string[] = [];
-    this.#now = Math.max(this.#now, clusterTime);
-    this.timers.fire({ limit }, index, this.#now, ({ name }) => {
+    this.now = Math.max(this.now, clusterTime);
+    this.timers.fire({ limit }, index, this.now, ({ name }) => {
       this.#bytes -= sizeOf(name, this.#entries.get(name) as Stored); // every write cancels the timer of its key
       this.#entries.delete(name);
       keys.push(name);
     });
-    if (keys.length > 0) this.#index = index;
+    if (keys.length > 0) this.index = index;
     keys.forEach((key, at) => this.#note(key, "expire", keys.length - 1 - at));
     return { type: "fired" };
   }
@@ -348,18 +329,18 @@ export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvA
       const { value } = stored;
       bytes += key.length + (values ? value.length : 0);
       if (entries.length === limit || (entries.length > 0 && bytes > KV_LIMITS.maxPageBytes)) {
-        return { type: "page", index: this.#index, entries, next: entries.at(-1)?.key ?? null };
+        return { type: "page", index: this.index, entries, next: entries.at(-1)?.key ?? null };
       }
       entries.push({ ...listedOf(key, stored), value: values ? value : null });
     }
-    return { type: "page", index: this.#index, entries, next: null };
+    return { type: "page", index: this.index, entries, next: null };
   }
 
   async #stats(): Promise<KvAnswer> {
-    const counts = { index: this.#index, keys: this.#entries.size, bytes: this.#bytes };
+    const counts = { index: this.index, keys: this.#entries.size, bytes: this.#bytes };
     const hash = createHash("sha256");
     let hashed = 0;
-    for (const chunk of encodeStore(this.#index, this.#entries.clone())) {
+    for (const chunk of encodeStore(this.index, this.#entries.clone())) {
       hash.update(chunk);
       hashed += chunk.length;
       if (hashed >= DIGEST_SLICE_BYTES) {

@@ -132,12 +132,8 @@ async function list(exchange: Exchange, service: HttpService): Promise<void> {
     limit: countParam(params, "limit", 100, KV_LIMITS.maxPageEntries),
     values: wantsValues(params),
   };
-  const answer = await read(
-    exchange,
-    service,
-    query,
-    readOptionsOf(params, "linearizable", service.limits.callTimeoutMs),
-  );
+  const options = readOptionsOf(params, "linearizable", service.limits.callTimeoutMs);
+  const answer = await read(exchange, service, query, options);
   if (answer.type !== "page") throw unexpected(answer);
   const pageBytes = answer.entries.reduce((sum, { key, value }) => sum + key.length + (value?.length ?? 0), 0);
   if (pageBytes > LARGE_PAGE_BYTES) await service.paced(() => sendPage(exchange, answer));

@@ -21,6 +21,7 @@ import type { ChildAnswer, ChildMessage, ChildOptions, ChildOrder } from "./node
 import type { SessionAnswer, SessionWrite } from "./sessions.js";
 import type { JobRecord } from "./store-checks.js";
 import type { StoreAnswer, StoreOrder } from "./store-host.js";
+import { sendTo } from "./send-to.js";
 
 interface ChaosClusterParts {
   readonly plan: MemberPlan;
@@ -85,7 +86,7 @@ export class ChaosCluster {
     const ready = this.#processes.startMember(member);
     const process = this.#processes.processOf(member.id);
     if (process.pid !== null) this.#parts.guard.watch(process.pid);
-    process.onMessage((message) => {
+    process.child.on("message", (message) => {
       const answer = message as ChildMessage;
       if (answer.type === "record") this.#parts.onRecord(answer.record);
       else if (answer.type === "lag") this.#parts.onLag(answer.lag);
@@ -141,14 +142,14 @@ export class ChaosCluster {
   async stop(member: ChaosMember, deadlineMs: number): Promise<string | null> {
     this.#mayExit.add(member.id);
     const process = this.#processes.processOf(member.id);
-    process.signal("SIGTERM");
+    process.child.kill("SIGTERM");
     const { wasKilled, ...exit } = await process.exitWithin(deadlineMs);
     if (wasKilled) return `node ${member.id} did not stop within ${deadlineMs} ms of SIGTERM`;
     return exit.code === 0 ? null : `node ${member.id} ${exitText(exit)} after SIGTERM`;
   }
 
   signal(member: ChaosMember, signal: "SIGSTOP" | "SIGCONT"): void {
-    this.#processes.processOf(member.id).signal(signal);
+    this.#processes.processOf(member.id).child.kill(signal);
   }
 
   /** Resolves when the process ends. */
@@ -157,7 +158,7 @@ export class ChaosCluster {
   }
 
   tell(member: ChaosMember, order: ChildOrder): void {
-    this.#processes.processOf(member.id).send(order);
+    sendTo(this.#processes.processOf(member.id), order);
   }
 
   /** Returns the difference between the node's metrics and the fold of its events; null if they are equal. */
@@ -196,7 +197,7 @@ export class ChaosCluster {
     const process = this.#processes.processOf(member.id);
     const request = (this.#requests += 1);
     const answered = new Promise<ChildAnswer>((resolve) => this.#answers.set(request, resolve));
-    process.send(orderOf(request));
+    sendTo(process, orderOf(request));
     const answer = await Promise.race([answered, process.exited.then((exit) => ({ type: "ended" as const, exit }))]);
     this.#answers.delete(request);
     return answer;

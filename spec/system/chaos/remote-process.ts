@@ -3,6 +3,7 @@ import { exitText, NodeProcess } from "../../../lib/cli/cluster.js";
 import type { Guard } from "./guard.js";
 import { RecordReader, type RemoteRecord } from "./remote-records.js";
 import type { RemoteOptions, RemoteOrder } from "./remote.js";
+import { sendTo } from "./send-to.js";
 import type { Uplink } from "./uplink.js";
 
 interface RemoteProcessParts {
@@ -63,11 +64,11 @@ export class RemoteProcess {
   }
 
   tell(order: RemoteOrder): void {
-    this.#run?.process.send(order);
+    if (this.#run !== null) sendTo(this.#run.process, order);
   }
 
   signal(signal: "SIGSTOP" | "SIGCONT"): void {
-    this.#run?.process.signal(signal);
+    this.#run?.process.child.kill(signal);
   }
 
   /** Resolves once the process has ended, and all its records are collected. */
@@ -75,7 +76,7 @@ export class RemoteProcess {
     const run = this.#run;
     if (run === null) return;
     run.mayExit = true;
-    run.process.signal(signal);
+    run.process.child.kill(signal);
     const exit = await run.process.exitWithin(STOP_TIMEOUT_MS);
     if (signal === "SIGTERM" && exit.code !== 0) this.#complain(`${exitText(exit)} after SIGTERM`);
   }
