@@ -110,7 +110,7 @@ export class HttpService {
     const opsOptions = { authorize: trustLoopback, ...options };
     this.#locks = new LockService(node, this.limits, (error, subject) => this.ops.onError(error, subject));
     const routes = { ...kvRoutes(this), ...this.#locks.routes };
-    this.ops = new OpsService(node, this.limits, opsOptions, routes, quota?.readings);
+    this.ops = new OpsService(node, this.limits, opsOptions, { routes, readings: quota?.readings });
     this.watches = machine === undefined ? null : new Watches(machine, this);
     this.#server = this.#createServer(tls);
   }

@@ -2,7 +2,7 @@ import { exhaustMap, fromEvent, ignoreElements, interval, merge, type Observable
 import { DivergedError, OverloadedError } from "../../base/errors.js";
 import { NO_QUERY } from "../../node/engine/calls/reads.js";
 import { describeDoubt, isOutvoted } from "../../events/verdict.js";
-import { type Exchange, HttpProblem, problemOf } from "../../ops/http/exchange.js";
+import { type Exchange, HttpProblem, problemOf, RETRY_SOON } from "../../ops/http/exchange.js";
 import type { Outgoing } from "../../ops/http/messages.js";
 import { endEvent } from "../../ops/http/server-sent-events.js";
 import { badLastEventId, endNow, isWritable, StreamPool } from "../../ops/http/stream-pool.js";
@@ -186,5 +186,5 @@ export class Watches {
 }
 
 function shuttingDown(): HttpProblem {
-  return new HttpProblem(503, "not_running", "the node is shutting down; watch another", { "Retry-After": "1" });
+  return new HttpProblem(503, "not_running", "the node is shutting down; watch another", RETRY_SOON);
 }

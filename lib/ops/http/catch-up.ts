@@ -1,7 +1,7 @@
 import type { CallOptions } from "../../base/call.js";
 import { TimeoutError } from "../../base/errors.js";
 import { NO_QUERY } from "../../node/engine/calls/reads.js";
-import { HttpProblem } from "./exchange.js";
+import { HttpProblem, RETRY_SOON } from "./exchange.js";
 import type { OpsNode } from "./handler.js";
 
 /**
@@ -15,6 +15,6 @@ export async function catchUp(node: OpsNode, outcome: string, options: CallOptio
   } catch (error) {
     if (!(error instanceof TimeoutError)) throw error;
     const message = `${outcome}, because this member is not up to date: ${error.message}`;
-    throw new HttpProblem(503, "unavailable", message, { "Retry-After": "1" });
+    throw new HttpProblem(503, "unavailable", message, RETRY_SOON);
   }
 }

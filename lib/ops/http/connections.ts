@@ -40,7 +40,7 @@ export class Connections {
   readonly #open = new Map<HttpSocket, Connection>();
   /** The unread responses and the pipelined requests. */
   readonly #unread: Backlog<Outgoing>;
-  #unreadBytes = 0;
+  unreadBytes = 0;
   #ticks = 0;
   /** The number of abandoned requests in the second that ends at `until`. */
   #abandoned = { count: 0, until: 0 };
@@ -51,10 +51,6 @@ export class Connections {
 
   get count(): number {
     return this.#open.size;
-  }
-
-  get unreadBytes(): number {
-    return this.#unreadBytes;
   }
 
   /** The number of responses that have not been fully sent. */
@@ -177,17 +173,17 @@ export class Connections {
   #hold(outgoing: Outgoing, user: string, bytes: number): void {
     const isFresh = this.#unread.bytesOf(outgoing) === 0;
     this.#unread.set(outgoing, user, this.#unread.bytesOf(outgoing) + bytes);
-    this.#unreadBytes += bytes;
-    while (this.#unreadBytes > this.maxUnreadBytes) {
+    this.unreadBytes += bytes;
+    while (this.unreadBytes > this.maxUnreadBytes) {
       const first = this.#unread.firstToGo() as Outgoing;
-      if (this.#unread.bytesOf(first) === this.#unreadBytes && isFresh) return; // one response may exceed the limit
+      if (this.#unread.bytesOf(first) === this.unreadBytes && isFresh) return; // one response may exceed the limit
       this.#close(first.req.socket);
       this.#release(first);
     }
   }
 
   #release(outgoing: Outgoing): void {
-    this.#unreadBytes -= this.#unread.bytesOf(outgoing);
+    this.unreadBytes -= this.#unread.bytesOf(outgoing);
     this.#unread.delete(outgoing);
   }
 }

@@ -13,7 +13,7 @@ import {
   takeWhile,
   tap,
 } from "rxjs";
-import type { EventType } from "../../core/events.js";
+import type { EventType, RaftEvent } from "../../core/events.js";
 import type { StreamItem } from "../../events/buffer.js";
 import { recent, type RecentEvents } from "../../events/recent.js";
 import { isEventType } from "../../events/text.js";
@@ -43,8 +43,7 @@ export class EventStreams {
    */
   readonly #recording: Subscription;
   readonly #open: StreamPool;
-  readonly #nodeId: string;
-  readonly #runId: string;
+  readonly #run: Pick<RaftEvent, "nodeId" | "runId">;
   #endsWithServer = true;
 
   constructor(private readonly service: Pick<OpsService, "node" | "limits" | "access" | "onError">) {
@@ -56,8 +55,7 @@ export class EventStreams {
     });
     this.#recording = this.#history.pipe(catchError(() => EMPTY)).subscribe();
     const { nodeId, runId } = node.metrics.value;
-    this.#nodeId = nodeId;
-    this.#runId = runId;
+    this.#run = { nodeId, runId };
   }
 
   /** The number of open streams. */
@@ -145,16 +143,16 @@ export class EventStreams {
     if (lastEventId === "") return since === "start" ? null : seq;
     const match = /^([\x21-\x7e]{1,128}):(\d{1,15})$/.exec(lastEventId);
     if (match === null) throw badLastEventId(lastEventId);
-    return match[1] === this.#runId ? Math.min(Number(match[2]), seq) : null;
+    return match[1] === this.#run.runId ? Math.min(Number(match[2]), seq) : null;
   }
 
   #frame(item: StreamItem, seq: number | null): string {
-    const data = item.type === "EventsMissed" ? { ...item, nodeId: this.#nodeId, runId: this.#runId } : item;
+    const data = item.type === "EventsMissed" ? { ...item, ...this.#run } : item;
     return `id: ${this.#idOf(seq)}\nevent: ${item.type}\ndata: ${JSON.stringify(data)}\n\n`;
   }
 
   #idOf(seq: number | null): string {
-    return `${this.#runId}:${seq ?? 0}`;
+    return `${this.#run.runId}:${seq ?? 0}`;
   }
 }
 

@@ -209,17 +209,10 @@ export class Exchange {
       };
       const onGone = (): void =>
         fail(new HttpProblem(400, "aborted", "the connection closed before the end of the body"));
-      const onTimeout = (): void =>
-        fail(
-          new HttpProblem(
-            408,
-            "slow_client",
-            `less than ${BODY_STEP_BYTES} bytes of the body arrived in ${timeoutMs} ms`,
-            {
-              Connection: "close",
-            },
-          ),
-        );
+      const onTimeout = (): void => {
+        const message = `less than ${BODY_STEP_BYTES} bytes of the body arrived in ${timeoutMs} ms`;
+        fail(new HttpProblem(408, "slow_client", message, { Connection: "close" }));
+      };
       const timer = setTimeout(onTimeout, timeoutMs);
       const stopListening = (): void => {
         clearTimeout(timer);
@@ -386,7 +379,7 @@ export class HttpProblem extends Error {
   }
 }
 
-const RETRY_SOON = { "Retry-After": "1" } as const;
+export const RETRY_SOON = { "Retry-After": "1" } as const;
 
 /** The errors whose message a client may see, each with its code and its headers. */
 const SHOWN_ERRORS = [

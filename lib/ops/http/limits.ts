@@ -1,6 +1,6 @@
 import { MAX_TIMER_MS } from "../../base/call.js";
 import { checked, whole } from "../../base/check.js";
-import { HttpProblem } from "./exchange.js";
+import { HttpProblem, RETRY_SOON } from "./exchange.js";
 
 /** Limits the memory and the time that clients can take up. */
 export interface OpsLimits {
@@ -82,17 +82,13 @@ export function resolveLimits<Name extends string>(
 /** Limits the number of requests in progress and the memory for their bodies. */
 export class AdmissionControl {
   #requests = 0;
-  #bytes = 0;
+  /** The bytes of memory that are reserved for request bodies. */
+  bytes = 0;
 
   constructor(
     private readonly maxRequests: number,
     private readonly maxBytes: number,
   ) {}
-
-  /** The bytes of memory that are reserved for request bodies. */
-  get bytes(): number {
-    return this.#bytes;
-  }
 
   /**
    * Handles a request whose body is known to need `bytes` of memory. If the body turns out longer, `handle` calls
@@ -104,9 +100,9 @@ export class AdmissionControl {
     let reserved = 0;
     const growTo = (needed: number): void => {
       if (needed <= reserved) return;
-      if (this.#bytes + needed - reserved > this.maxBytes)
+      if (this.bytes + needed - reserved > this.maxBytes)
         throw overloaded(`the request bodies in memory would exceed the limit of ${this.maxBytes} bytes`);
-      this.#bytes += needed - reserved;
+      this.bytes += needed - reserved;
       reserved = needed;
     };
     growTo(bytes);
@@ -115,11 +111,11 @@ export class AdmissionControl {
       return await handle(growTo);
     } finally {
       this.#requests -= 1;
-      this.#bytes -= reserved;
+      this.bytes -= reserved;
     }
   }
 }
 
 export function overloaded(reason: string): HttpProblem {
-  return new HttpProblem(503, "overloaded", `${reason}; retry later`, { "Retry-After": "1" });
+  return new HttpProblem(503, "overloaded", `${reason}; retry later`, RETRY_SOON);
 }

@@ -23,7 +23,6 @@ export interface Outgoing extends Writable {
 /** The Fetch API hides the addresses and the server. A guard that needs one of them must refuse without it. */
 export interface HttpSocket {
   readonly remoteAddress?: string | undefined;
-  readonly localAddress?: string | undefined;
   readonly localPort?: number | undefined;
   readonly server?: Server | null;
   readonly encrypted?: boolean;

@@ -303,13 +303,8 @@ export async function restoreBackup(file: string, options: RestoreOptions): Prom
   await withStorage(dataDir, { clusterId, nodeId: id }, async (storage, state) => {
     requireEmpty(dataDir, state); // the node may have run while `confirm` waited
     const members = { ...NO_CONFIGURATION, voters: [id, ...others], nodes, versions };
-    const configuration = newHistory(
-      members,
-      id,
-      state.incarnation,
-      { ...locks.wait, afterIndex: last.index },
-      ancestry,
-    );
+    const lockWait = { ...locks.wait, afterIndex: last.index };
+    const configuration = newHistory(members, id, state.incarnation, lockWait, ancestry);
     const start = await nextHistoryStart({ index: last.index, term: Math.max(last.term, state.hardState.term) });
     await setTerm(storage, state, start.term);
     await storage.saveSnapshot({ last: start, configuration, configurationIndex: start.index }, chunks(), {
