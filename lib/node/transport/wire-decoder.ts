@@ -15,10 +15,7 @@ import {
   WIRE_KIND,
 } from "./wire.js";
 
-const TYPES: readonly (PeerMessage["type"] | undefined)[] = Object.entries(WIRE_KIND).reduce<PeerMessage["type"][]>(
-  (types, [type, kind]) => Object.assign(types, { [kind]: type }),
-  [],
-);
+const TYPES = new Map(Object.entries<number>(WIRE_KIND).map(([type, kind]) => [kind, type as PeerMessage["type"]]));
 
 /**
  * Decodes a message (see wire.ts), and checks the type and the range of every field. Whether the values make sense in
@@ -31,7 +28,7 @@ export function decodeMessage(bytes: Uint8Array, isOwned: boolean): PeerMessage 
   const kind = bytes[1];
   const hasNoData = kind === WIRE_KIND.appendReply || kind === WIRE_KIND.heartbeat || kind === WIRE_KIND.heartbeatReply;
   const fields = new FieldReader(isOwned || hasNoData ? bytes : new Uint8Array(bytes));
-  const type = fields.hasMore ? TYPES[fields.uint("kind")] : undefined;
+  const type = fields.hasMore ? TYPES.get(fields.uint("kind")) : undefined;
   if (type === undefined) throw new Error("message is of an unknown kind");
   fields.type = type;
   const history = fields.uint("history");
@@ -60,14 +57,8 @@ function readMessage(type: PeerMessage["type"], fields: FieldReader): PeerMessag
     case "appendReply": {
       const round = fields.uint("round");
       const matched = fields.uint("matched");
-      const reply = {
-        type,
-        term,
-        round,
-        matched,
-        willing: fields.boolean("willing"),
-        promiseMs: fields.uint("promiseMs"),
-      };
+      const willing = fields.boolean("willing");
+      const reply = { type, term, round, matched, willing, promiseMs: fields.uint("promiseMs") };
       return fields.flag() ? { ...reply, full: true } : reply;
     }
     case "heartbeat":

@@ -68,12 +68,8 @@ export async function openLog(
   const endsWithEntries = (state?.last.index ?? 0) > (lastRecord?.header.previousIndex ?? 0);
   if (unused !== null) await rewrite(directory, unused, files);
   if (lastWrite !== null) await rewrite(directory, lastWrite, files);
-  if (end.tornBytes > 0)
-    await rewrite(
-      directory,
-      { segment: end.segment, offset: end.position, bytes: new Uint8Array(end.tornBytes) },
-      files,
-    );
+  const zeros = { segment: end.segment, offset: end.position, bytes: new Uint8Array(end.tornBytes) };
+  if (end.tornBytes > 0) await rewrite(directory, zeros, files);
   const active = await Segment.open(directory, end.segment, files);
   const sequence = log.sequence ?? 0;
   return {

@@ -81,14 +81,8 @@ export async function recover(
       await syncDirectory(dirname(directory), files);
       ({ incarnation } = await createIdentity(identityFile, identity, files));
     }
-    const { store, state: verified } = await verifyLog(
-      directory,
-      segments,
-      state ?? NEW_STATE,
-      snapshot,
-      aroundWrite,
-      disk,
-    );
+    const found = state ?? NEW_STATE;
+    const { store, state: verified } = await verifyLog(directory, segments, found, snapshot, aroundWrite, disk);
     const extras = { ...(move === null ? {} : { move }), ...(discarded === null ? {} : { discarded }) };
     return { store, state: { ...verified, incarnation, ...extras } };
   } catch (error) {

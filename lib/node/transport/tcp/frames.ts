@@ -142,7 +142,6 @@ export class FrameReader {
   /** True if `body` has memory of its own, false if it is a view of a chunk. */
   isOwned = false;
 
-  readonly #maxFrameBytes: number;
   #chunk: Uint8Array = NOTHING;
   #at = 0;
   /** Checksum and length in the header of the current frame. */
@@ -158,9 +157,7 @@ export class FrameReader {
   /** The pieces of a long message that have arrived so far. */
   #pieces: Uint8Array[] = [];
 
-  constructor(maxFrameBytes: number) {
-    this.#maxFrameBytes = maxFrameBytes;
-  }
+  constructor(private readonly maxFrameBytes: number) {}
 
   /** True if a frame, or a message in pieces, has arrived only in part. */
   get isMidFrame(): boolean {
@@ -203,7 +200,7 @@ export class FrameReader {
   #addPiece(): boolean {
     // The size limit of a frame also applies to the total size of a message's pieces.
     const bytes = this.#pieces.length * PIECE_BYTES + this.#length;
-    if (bytes > this.#maxFrameBytes) throw new Error(`pieces of ${bytes} bytes; at most ${this.#maxFrameBytes}`);
+    if (bytes > this.maxFrameBytes) throw new Error(`pieces of ${bytes} bytes; at most ${this.maxFrameBytes}`);
     if (this.type === FRAME_TYPE.piece) {
       if (this.#length !== PIECE_BYTES) throw new Error(`piece of ${this.#length} bytes; expected ${PIECE_BYTES}`);
       this.#pieces.push(this.isOwned ? this.body : new Uint8Array(this.body));
@@ -252,8 +249,8 @@ export class FrameReader {
     this.type = chunk[this.#at + TYPE_AT] as number;
     if ((this.#length ^ readUint32(chunk, this.#at + COMPLEMENT_AT)) !== -1)
       throw new Error("damaged on the way: the checksum of a frame header does not match");
-    if (this.#length > this.#maxFrameBytes)
-      throw new Error(`frame of ${this.#length} bytes; at most ${this.#maxFrameBytes}`);
+    if (this.#length > this.maxFrameBytes)
+      throw new Error(`frame of ${this.#length} bytes; at most ${this.maxFrameBytes}`);
   }
 
   /** Verifies the checksum and the type of a complete frame. */

@@ -1,4 +1,5 @@
 import type { Writable } from "node:stream";
+import { Queue } from "../../../core/queue.js";
 import { emptyFrame, type Frame, FRAME_HEADER_BYTES, FRAME_TYPE } from "./frames.js";
 
 /**
@@ -165,13 +166,9 @@ class SendWindow {
   }
 }
 
-const TAKEN: Frame = Object.freeze({ parts: Object.freeze([]), bytes: 0 });
-
 /** A bounded first-in, first-out queue. */
 class FrameQueue {
-  readonly #frames: Frame[] = [];
-  /** The position of the oldest frame in `#frames`. */
-  #next = 0;
+  readonly #frames = new Queue<Frame>();
   #bytes = 0;
 
   constructor(private readonly maxBytes: number) {}
@@ -192,17 +189,11 @@ class FrameQueue {
    */
   takeInto(parts: Uint8Array[], bytes: number, maxBytes: number): number {
     while (bytes < maxBytes) {
-      const frame = this.#frames[this.#next];
+      const frame = this.#frames.shift();
       if (frame === undefined) break;
-      this.#frames[this.#next] = TAKEN; // frees the memory of the frame
-      this.#next += 1;
       this.#bytes -= frame.bytes + FRAME_COST_BYTES;
       bytes += frame.bytes;
       for (const part of frame.parts) parts.push(part);
-    }
-    if (this.#next === this.#frames.length || this.#next > 1024) {
-      this.#frames.splice(0, this.#next);
-      this.#next = 0;
     }
     return bytes;
   }

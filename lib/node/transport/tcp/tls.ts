@@ -24,8 +24,6 @@ export class TlsSockets implements Sockets {
   readonly isProtected = true;
   dials: Sockets["dials"];
   validities: readonly Validity[];
-  readonly #source: TlsSource;
-  readonly #identity: TransportIdentity;
   readonly #server: tls.Server;
   readonly #handshakes: Handshakes;
   #options: TlsOptions;
@@ -39,14 +37,12 @@ export class TlsSockets implements Sockets {
    * @throws {Error} when the certificate does not belong to this node
    */
   constructor(
-    source: TlsSource,
-    identity: TransportIdentity,
+    private readonly source: TlsSource,
+    private readonly identity: TransportIdentity,
     handshakeTimeoutMs: number,
     timers: Timers,
     private readonly onVerdict: (refusal: string | null) => void,
   ) {
-    this.#source = source;
-    this.#identity = identity;
     this.#options = { ...readTls(source) };
     checkNodeTls(this.#options, identity);
     this.dials = [this.#dialWith(this.#options)];
@@ -64,7 +60,7 @@ export class TlsSockets implements Sockets {
 
   /** Begins to check what the `TlsSource` function returns, if that is new. */
   refresh(): void {
-    const options = { ...readTls(this.#source) };
+    const options = { ...readTls(this.source) };
     const known = this.#renewal;
     if (isDeepStrictEqual(options, this.#options)) {
       this.#renewal = null;
@@ -76,7 +72,7 @@ export class TlsSockets implements Sockets {
   /** Open connections would hide a bad certificate until the next restart, so the old one stays in that case. */
   async #renew(options: TlsOptions): Promise<void> {
     const renewal = (this.#renewal = { options, retryAt: Infinity });
-    const refusal = await checkRenewal(options, this.#identity).then(() => null, messageOf);
+    const refusal = await checkRenewal(options, this.identity).then(() => null, messageOf);
     if (renewal !== this.#renewal) return;
     renewal.retryAt = performance.now() + RETRY_MS;
     this.onVerdict(refusal);
@@ -104,7 +100,7 @@ export class TlsSockets implements Sockets {
     return {
       connect: (target, peer, ready) => {
         const checkServerIdentity = (_host: string, { subjectaltname }: tls.PeerCertificate): Error | undefined => {
-          const problem = nameProblem(subjectaltname, nodeUri(this.#identity.clusterId, peer));
+          const problem = nameProblem(subjectaltname, nodeUri(this.identity.clusterId, peer));
           return problem === "" ? undefined : new Error(problem);
         };
         return tls
@@ -122,7 +118,7 @@ export class TlsSockets implements Sockets {
       const problem = authorizationProblem(socket);
       return () => `the certificate is not accepted: ${problem}`;
     }
-    return (claimed) => nameProblem(certificate.subjectAltName, nodeUri(this.#identity.clusterId, claimed));
+    return (claimed) => nameProblem(certificate.subjectAltName, nodeUri(this.identity.clusterId, claimed));
   }
 
   /**
