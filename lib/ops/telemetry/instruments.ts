@@ -478,12 +478,5 @@ function histogram<K extends EventType>(
   kind: K,
   measure: (event: EventOf<K>) => Measurement,
 ): Histogram {
-  return {
-    type: "histogram",
-    name,
-    unit: "s",
-    help,
-    kind,
-    measure: (event) => measure(event as unknown as EventOf<K>),
-  };
+  return { type: "histogram", name, unit: "s", help, kind, measure: measure as Histogram["measure"] };
 }

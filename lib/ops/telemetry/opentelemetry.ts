@@ -39,9 +39,7 @@ import {
   samplesOf,
 } from "./instruments.js";
 
-export type { ReadNode } from "./instruments.js";
-
-export type { MeasuredNode };
+export type { MeasuredNode, ReadNode };
 
 export interface RecordMetricsOptions {
   /** Default: the global provider. It is looked up only once, so start your SDK before you call `recordMetrics`. */
@@ -227,16 +225,8 @@ class LeaderSpans {
     while (this.open.length > 0) this.open.shift()?.span.end();
   }
 
-  private begin({
-    from,
-    traceparent,
-    index,
-    refusal,
-    ms,
-    term,
-    at,
-    wallTime,
-  }: EventOf<"TracedProposalAnswered">): void {
+  private begin(event: EventOf<"TracedProposalAnswered">): void {
+    const { from, traceparent, index, refusal, ms, term, at, wallTime } = event;
     const attributes = { ...this.attributes, "rxraft.peer": from, "rxraft.term": term };
     const settings = { kind: SpanKind.SERVER, startTime: wallTime - ms, attributes };
     const span = this.tracer.startSpan("rxraft.replicate", settings, contextOf(traceparent));

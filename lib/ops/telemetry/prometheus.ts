@@ -21,9 +21,7 @@ import {
   recordDurations,
 } from "./instruments.js";
 
-export type { Measured } from "./instruments.js";
-
-export type { MeasuredNode };
+export type { Measured, MeasuredNode };
 
 export interface PrometheusOptions {
   /** Default: the global registry of `prom-client`. */
@@ -94,11 +92,8 @@ class SharedMetrics {
     this.labelNames = labelNames;
     for (const reading of READINGS) this.metrics.set(prometheusName(reading), this.metricOf(reading));
     for (const each of HISTOGRAMS) {
-      const name = prometheusName(each);
-      this.metrics.set(
-        name,
-        new Histogram({ name, help: each.help, labelNames, buckets: [...BUCKET_SECONDS], registers: [] }),
-      );
+      const settings = { name: prometheusName(each), help: each.help, labelNames, buckets: [...BUCKET_SECONDS] };
+      this.metrics.set(settings.name, new Histogram({ ...settings, registers: [] }));
     }
     for (const metric of this.metrics.values()) registry.registerMetric(Object.assign(metric, { [OWNER]: this }));
   }

@@ -101,9 +101,8 @@ export async function deleteClaim(
 
 /** Goes on through an election, because a client like curl does not. */
 function repeated<T>(call: (attempt: Attempt) => Promise<T>, routes: StoreRoutes, { user }: Rights): Promise<T> {
-  const { clock } = routes.service.coordinationService;
+  const { clock, lifetime } = routes.service.coordinationService;
   const limits = limitsOf("lock", {}, DEFAULT_OPS_LIMITS.callTimeoutMs, clock);
-  const { lifetime } = routes.service.coordinationService;
   const patience = { ...PATIENCE, isTemporary: (error: unknown) => !lifetime.closed && judge(error) === "again" };
   return routes.admission.admit(user, 0, () => retryUntil(call, limits, { clock, random: secureRandom }, patience));
 }
