@@ -72,11 +72,12 @@ export const backupCommand: ClientCommand = {
     const { args, flags, notes } = context;
     const { consistency = "linearizable", yes } = flags;
     const file = args[0] === "-" ? null : pathOf("<file>", args[0] ?? "");
+    const overwrites = file !== null && existsSync(file) && statSync(file).isFile();
     if (file === null) checkStandardOutput(context);
-    else if (existsSync(file) && statSync(file).isFile())
-      await asking(context, yes).confirm(`${file} exists. The backup will overwrite it.`);
+    else if (overwrites) await asking(context, yes).confirm(`${file} exists. The backup will overwrite it.`);
     const cluster = await clusterToSave(context);
     const { node, warning } = await backupSource(cluster, consistency === "stale");
+    if (overwrites && warning !== null) throw new CliError(`${file} was not replaced, so name a new file: ${warning}`);
     const download: Download = () => cluster.download(node, `/backup?consistency=${consistency}`);
     const info = await (file === null ? toStandardOutput(download, context) : toFile(download, file, context));
     const { last, bytes } = info;

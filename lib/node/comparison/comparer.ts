@@ -22,7 +22,7 @@ import { describeKeptState, describeOutvoted, describeSuspension } from "../../e
 import { diagnoseMetrics } from "../../events/diagnosis.js";
 import type { Compared } from "../../events/internals.js";
 import type { EventStream } from "../../events/stream.js";
-import { describeDoubtedBackup, type Doubt, doubtOf } from "../../events/verdict.js";
+import { describeDoubt, describeDoubtedBackup, type Doubt, doubtOf } from "../../events/verdict.js";
 import type { Warnings } from "../../events/warnings.js";
 import type { Context, Migrator } from "./context.js";
 import { ComparisonLeader } from "./comparison-leader.js";
@@ -179,6 +179,12 @@ export class Comparer implements StateInspector {
   report(event: ComparisonEvent): void {
     if (this.isRunning) this.context.order({ type: "report", event });
     else this.earlyReports.push(event);
+  }
+
+  /** Says why this member's state may be wrong; null if nothing speaks against it. */
+  describeDoubt(): string | null {
+    const { doubt } = this;
+    return doubt === null ? null : describeDoubt(this.context.id, doubt);
   }
 
   /** Warns if the state of a backup may be wrong. */

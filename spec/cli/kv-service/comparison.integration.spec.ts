@@ -1,9 +1,10 @@
-import { mkdtemp, rm } from "node:fs/promises";
+import { mkdtemp, readFile, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { Committed } from "../../../lib/base/ports.js";
 import type { Compared } from "../../../lib/events/internals.js";
-import { waitFor } from "../../../lib/index.js";
+import { DivergedError, waitFor } from "../../../lib/index.js";
+import { saveBackup } from "../../../lib/ops/recovery/index.js";
 import { type KvCommand, KvMachine } from "../../../lib/cli/kv-service/kv-machine.js";
 import { openKvServer } from "../../../lib/cli/kv-service/kv-server.js";
 import { ClientFixture } from "../../support/client-fixture.js";
@@ -23,6 +24,37 @@ class FaultyMachine extends KvMachine {
   }
 }
 
+const openFaulty: typeof openKvServer = (options, http) =>
+  openKvServer({ ...options, stateMachine: new FaultyMachine() }, http);
+
+it("a backup that no majority confirms overwrites no earlier one, but goes to a new file", async () => {
+  jest.spyOn(process, "emitWarning").mockImplementation(() => undefined);
+  const [command, cluster] = [new ClientFixture(), await KvCluster.open("ac", {}, { c: openFaulty })];
+  const folder = await mkdtemp(join(tmpdir(), "rxraft-backup-"));
+  const [good, later] = [join(folder, "good.backup"), join(folder, "later.backup")];
+  const backUp = (file: string) => command.run("backup", [file], [cluster.url("a")], { yes: true });
+  try {
+    const { node } = cluster.server("a");
+    await node.propose({ type: "put", key: "K", value: Uint8Array.of(KEPT) });
+    await saveBackup(node, good);
+    expect((await backUp(good)).code).toBe(0);
+    const before = await readFile(good);
+
+    await node.propose({ type: "put", key: "K", value: Uint8Array.of(CHANGED) });
+    for (const id of "ac") await waitFor(cluster.server(id).node, (m) => m.comparison?.verdict === "differ");
+    await expect(saveBackup(node, good)).rejects.toThrow(DivergedError);
+    const error = expect.stringMatching(/good.backup was not replaced.*no majority confirms/) as string;
+    expect(await backUp(good)).toMatchObject({ code: 1, error });
+    expect(await readFile(good)).toEqual(before);
+    expect((await backUp(later)).code).toBe(0);
+  } finally {
+    command.close();
+    await cluster.close();
+    await rm(folder, { recursive: true });
+    jest.restoreAllMocks();
+  }
+});
+
 describe("the key-value service with 2,500 keys, which are several pages", () => {
   const command = new ClientFixture();
   let cluster: KvCluster;
@@ -35,9 +67,7 @@ describe("the key-value service with 2,500 keys, which are several pages", () =>
 
   beforeAll(async () => {
     jest.spyOn(process, "emitWarning").mockImplementation(() => undefined);
-    const c: typeof openKvServer = (options, http) =>
-      openKvServer({ ...options, stateMachine: new FaultyMachine() }, http);
-    cluster = await KvCluster.open("abc", {}, { c });
+    cluster = await KvCluster.open("abc", {}, { c: openFaulty });
     // If c led, it would hand over in the middle of a test.
     const { node } = cluster.server("a");
     const { leaderId } = await waitFor(node, (m) => m.leaderId !== null);
