@@ -242,7 +242,7 @@ export interface PipeStatus {
   /** The transitions that it has still to deliver, and their size. */
   readonly backlog: number;
   readonly backlogBytes: number;
-  /** Beyond this size, the oldest transitions are dropped. */
+  /** The bound of the backlog. By default, new actions are refused at three quarters of it. */
   readonly maxBacklogBytes: number;
   /** The age of the oldest action in the backlog, by this member's clock; 0 if there is none. */
   readonly ageMs: number;

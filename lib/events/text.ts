@@ -40,7 +40,7 @@ export function describeEvent(event: RaftEvent): string {
 
 /** What an open Raft port means, and what to do. */
 const EXPOSURE_ADVICE =
-  'anybody who reaches it can read and change all data; give all nodes a secret (the option secret, or --secret-file), and remove any "none" from it';
+  'anybody who reaches it can read and change all data; give all nodes a secret (the option secret, or --secret-file): in a running cluster, first "<secret>,none", and once all have that, "<secret>" alone';
 
 export function describeExposure(node: string, address: string): string {
   return `the Raft port of ${node} at ${address} is open: ${EXPOSURE_ADVICE}`;

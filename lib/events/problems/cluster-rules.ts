@@ -239,7 +239,8 @@ export const CLUSTER_PROBLEMS = {
     subject: "node",
     title: "A Raft port is open",
     message: "The Raft port is open on <node>: anybody who reaches it can read and change all data.",
-    nextStep: 'Give all nodes a secret (the option secret, or --secret-file), and remove any "none" from it.',
+    nextStep:
+      "Give all nodes a secret (the option secret, or --secret-file). In a running cluster, first give each `<secret>,none`. Once all have that, remove `none`.",
     about:
       "See [Turn the secret on](../operations/security.md#turn-the-secret-on-or-change-it). Certificates also protect the port.",
     find: (m) => typeof m.exposedAddress === "string",
