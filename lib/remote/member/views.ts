@@ -49,7 +49,7 @@ export class Views {
   /** By the new value, then by the previous one. */
   private updates = new Map<unknown, Map<unknown, Update>>();
   private keptBytes = 0;
-  /** By each view that can't change and has been encoded whole, and by its frames. */
+  /** By each frame that has a tag, and by its view if that can't change. */
   private readonly labels = new WeakMap<object, { readonly tag: string; readonly maxBytes: number }>();
   private readonly tagPrefix = newSecret(secureRandom).slice(0, 20);
   private tagCount = 0;
@@ -154,9 +154,10 @@ export class Views {
       const known = this.labels.get(value as object)?.tag;
       const tag = known ?? `${this.tagPrefix}${(this.tagCount += 1)}`;
       const frame = this.encode({ type: "view", index, ...(isFrozen && { tag }), view: value } satisfies Frame);
+      const label = { tag, maxBytes: frame.length };
+      if (isFrozen) this.labels.set(frame, label);
       // Only after the encoding, which bounds the size and the depth of the view.
-      if (isFrozen && (known !== undefined || isDeeplyFrozen(value)))
-        for (const key of [value, frame]) this.labels.set(key, { tag, maxBytes: frame.length });
+      if (isFrozen && known === undefined && isDeeplyFrozen(value)) this.labels.set(value, label);
       return { value, frame, maxBytes: frame.length, isEmpty: false };
     }
     const patch = memberPatchBetween(previous.value, value, this.known);

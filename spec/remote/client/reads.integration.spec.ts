@@ -148,13 +148,18 @@ describe("a read", () => {
     ],
   ])("sees a change of a view that is the same object, but %s", async (_, viewOf) => {
     const world = await open();
-    const scratch = ["one"];
+    const scratch = rowsOf("ann"); // enough for a delta
     const view = viewOf(scratch);
     world.viewOf = () => view;
-    const store = await world.connect({ state: false });
-    await store.read();
-    scratch.push("two");
-    expect(await store.read()).toEqual({ list: ["one", "two"] });
+    for (const state of [false, true]) {
+      const store = await world.connect({ state });
+      for (const row of ["one", "two", "three"]) {
+        scratch.push(row);
+        await world.cluster.member("a").dispatch(["bob", row]); // a view is computed once for each state
+        expect(await store.read()).toEqual({ list: scratch });
+      }
+    }
+    expect(world.answers.at(-1)).toBeLessThan(4_000); // the client with state has got a delta
   });
 
   it("shares no request that has begun before it", async () => {
