@@ -99,10 +99,14 @@ describe("the key-value service with 2,500 keys, which are several pages", () =>
     await compare();
     await waitFor(node, (m) => m.comparison?.outvoted.length === 1);
     const folder = await mkdtemp(join(tmpdir(), "rxraft-backup-"));
-    const { code, out } = await command
-      .run("backup", [join(folder, "x.backup")], [cluster.url("c")], { json: true })
-      .finally(() => rm(folder, { recursive: true }));
-    expect([code, JSON.parse(out)]).toMatchObject([0, { node: expect.stringMatching(/^[ab]$/) }]);
+    try {
+      const file = join(folder, "x.backup");
+      const { code, out } = await command.run("backup", [file], [cluster.url("c")], { json: true });
+      expect([code, JSON.parse(out)]).toMatchObject([0, { node: expect.stringMatching(/^[ab]$/) }]);
+      await expect(saveBackup(node, file, { consistency: "stale" })).rejects.toThrow(DivergedError);
+    } finally {
+      await rm(folder, { recursive: true });
+    }
     const backUp = (query: string) => fetch(`${cluster.url("c")}/backup${query}`, { method: "POST" });
     const [refused, stale] = [await backUp(""), await backUp("?consistency=stale")];
     expect([refused.status, await refused.text()]).toEqual([503, expect.stringContaining("consistency=stale")]);
