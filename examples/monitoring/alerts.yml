@@ -135,7 +135,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Anybody who reaches the Raft port of {{ $labels.node_id }} can read and change all data"
-          description: Give all nodes a secret, and remove any "none" from it.
+          description: Give all nodes "<secret>,none" as their secret. Once all have that, remove "none".
       # Fires before writes are refused, and while a member can still receive the database beside its own.
       - alert: RxraftDiskLow
         expr: rxraft_disk_margin_bytes < 0
