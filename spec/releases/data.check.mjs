@@ -71,8 +71,9 @@ await reserveFixturePorts();
 /** For each port, the end of the latest check that needs it. Fixtures of different releases share their ports. */
 const portUsers = new Map();
 
-// The fixtures mostly wait for elections and wills.
-describe("the data", { concurrency: 8 }, () => {
+// The fixtures often wait for elections and wills. But all their nodes share this thread, and a slow machine can't keep
+// the nodes' own time limits for more fixtures than these.
+describe("the data", { concurrency: 4 }, () => {
   after(closeBrowser);
   for (const { release, name, folder } of fixtures)
     test(`of ${release}: ${name} opens whole`, { timeout: 5 * PATIENCE_MS }, async (t) => {
