@@ -227,6 +227,9 @@ test.each(["read", "query"])(
     const store = await world.connect({ state: false });
     const inLine = jest.spyOn(RequestLine.prototype, "run");
     cleanUps.push(() => inLine.mockRestore());
+    // Time stands still, so the speed of the machine decides nothing.
+    jest.useFakeTimers({ doNotFake: ["setImmediate", "nextTick", "queueMicrotask"] });
+    cleanUps.push(() => jest.useRealTimers());
     const users = Array.from({ length: 600 }, (_, at) => `user-${at}`);
     const call = (token: string) =>
       method === "read" ? store.read({ token }) : store.query("owners", undefined, { token });
