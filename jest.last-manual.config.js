@@ -7,4 +7,6 @@ process.env.RXRAFT_LAST_RELEASE = releases().at(-1);
 export default {
   ...config,
   testMatch: ["<rootDir>/spec/package/last-manual/*.check.ts"],
+  // The programs already run up to twelve processes at once. Beside the other checks, they can get too little time to elect a leader.
+  maxWorkers: 1,
 };
