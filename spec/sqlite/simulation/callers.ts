@@ -1,6 +1,7 @@
 import {
   LockLostError,
   NotLeaderError,
+  OverloadedError,
   ProposalIndeterminateError,
   StoppedError,
   TimeoutError,
@@ -11,6 +12,7 @@ import { Answers } from "./answers.js";
 import { LockedWrites } from "./locked-writes.js";
 import type { Members } from "./members.js";
 import { type Answer, balanceOf, type Bank, type Booking, bookInPlainSql, refusalIn, type Rows } from "./releases.js";
+import type { Server } from "./server.js";
 import type { Situation } from "./situations.js";
 import type { Views } from "./views.js";
 import type { World } from "./world.js";
@@ -42,6 +44,8 @@ type Work<T> = (bank: Bank) => Promise<T>;
 export class Callers {
   private readonly answers = new Answers();
   private readonly locked: LockedWrites;
+  /** The members on which a call has timed out. Only they may refuse writes as overloaded. */
+  private readonly slowServers = new Set<Server>();
   private lastId = 0;
 
   constructor(
@@ -148,13 +152,24 @@ export class Callers {
 
   /** Resolves with null after an error that a fault, or the end of a lock, explains. */
   private async attempt<T>(work: Work<T>, onNoEffect?: () => unknown): Promise<T | null> {
+    const server = this.world.dice.pick(this.members.servers);
     try {
-      return await this.world.dice.pick(this.members.servers).call(work);
+      return await server.call(work);
     } catch (error) {
-      if ([NotLeaderError, TimeoutError, LockLostError].some((kind) => error instanceof kind)) onNoEffect?.();
+      if (isTimeout(error)) this.slowServers.add(server);
+      const isShed = isShedWrite(error) && this.slowServers.has(server);
+      if (isShed || [NotLeaderError, TimeoutError, LockLostError].some((kind) => error instanceof kind)) onNoEffect?.();
       else if (!(error instanceof ProposalIndeterminateError || error instanceof StoppedError)) throw error;
       if (!(error instanceof LockLostError)) this.world.count("unanswered call");
       return null;
     }
   }
+}
+
+function isTimeout(error: unknown): boolean {
+  return error instanceof TimeoutError || (error instanceof ProposalIndeterminateError && error.reason === "timeout");
+}
+
+function isShedWrite(error: unknown): boolean {
+  return error instanceof OverloadedError && error.resource === "the queue of writes";
 }
