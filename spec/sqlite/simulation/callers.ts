@@ -1,7 +1,6 @@
 import {
   LockLostError,
   NotLeaderError,
-  OverloadedError,
   ProposalIndeterminateError,
   StoppedError,
   TimeoutError,
@@ -11,8 +10,8 @@ import { defined } from "../../support/defined.js";
 import { Answers } from "./answers.js";
 import { LockedWrites } from "./locked-writes.js";
 import type { Members } from "./members.js";
+import { Overloads } from "./overloads.js";
 import { type Answer, balanceOf, type Bank, type Booking, bookInPlainSql, refusalIn, type Rows } from "./releases.js";
-import type { Server } from "./server.js";
 import type { Situation } from "./situations.js";
 import type { Views } from "./views.js";
 import type { World } from "./world.js";
@@ -43,9 +42,8 @@ type Work<T> = (bank: Bank) => Promise<T>;
 /** Calls random members, and records their answers. */
 export class Callers {
   private readonly answers = new Answers();
+  private readonly overloads = new Overloads();
   private readonly locked: LockedWrites;
-  /** The members on which a call has timed out. Only they may refuse writes as overloaded. */
-  private readonly slowServers = new Set<Server>();
   private lastId = 0;
 
   constructor(
@@ -53,7 +51,7 @@ export class Callers {
     private readonly members: Members,
     private readonly views: Views,
   ) {
-    this.locked = new LockedWrites(world);
+    this.locked = new LockedWrites(world, this.overloads);
   }
 
   async callUntil(endAt: number, name: string): Promise<void> {
@@ -99,7 +97,10 @@ export class Callers {
   }
 
   private async book(booking: Booking, options: { key?: string } = {}): Promise<Answer | null> {
-    const send: Work<number> = async (bank) => (await bank.dispatch(["book", booking], { ...LIMIT, ...options })).value;
+    const send: Work<number> = async (bank) => {
+      const dispatched = bank.dispatch(["book", booking], { ...LIMIT, ...options });
+      return (await this.overloads.watch(bank, dispatched)).value;
+    };
     const answer = await this.write(booking, send, { isRepeated: options.key !== undefined });
     if (answer !== null)
       this.world.count(typeof answer === "number" ? "result of a transaction" : "refusal by a transaction");
@@ -119,7 +120,8 @@ export class Callers {
 
   private async batch(booking: Booking): Promise<Answer | null> {
     const defersKeys = booking.id % 2 === 1;
-    const answer = await this.write(booking, (bank) => bookInPlainSql(bank, booking, defersKeys));
+    const send: Work<number> = (bank) => this.overloads.watch(bank, bookInPlainSql(bank, booking, defersKeys));
+    const answer = await this.write(booking, send);
     if (answer === null) return null;
     const isBooked = typeof answer === "number";
     this.world.count(isBooked ? "write in plain SQL" : "refusal of plain SQL");
@@ -128,11 +130,13 @@ export class Callers {
   }
 
   private async plan(booking: Booking): Promise<null> {
-    await this.attempt(async (bank) => {
-      await bank.dispatch(["plan", booking, this.world.dice.whole(0, MAX_DELAY_MS)], LIMIT);
+    const work: Work<void> = async (bank) => {
+      const delayMs = this.world.dice.whole(0, MAX_DELAY_MS);
+      await this.overloads.watch(bank, bank.dispatch(["plan", booking, delayMs], LIMIT));
       this.answers.acknowledgedPlans.push(booking.id);
       this.views.noteWrite(bank, ["planned"], booking.id);
-    });
+    };
+    await this.attempt(work, () => this.answers.denied.push(booking.id));
     return null;
   }
 
@@ -152,24 +156,14 @@ export class Callers {
 
   /** Resolves with null after an error that a fault, or the end of a lock, explains. */
   private async attempt<T>(work: Work<T>, onNoEffect?: () => unknown): Promise<T | null> {
-    const server = this.world.dice.pick(this.members.servers);
     try {
-      return await server.call(work);
+      return await this.world.dice.pick(this.members.servers).call(work);
     } catch (error) {
-      if (isTimeout(error)) this.slowServers.add(server);
-      const isShed = isShedWrite(error) && this.slowServers.has(server);
-      if (isShed || [NotLeaderError, TimeoutError, LockLostError].some((kind) => error instanceof kind)) onNoEffect?.();
+      const isDenied = [NotLeaderError, TimeoutError, LockLostError].some((kind) => error instanceof kind);
+      if (isDenied || this.overloads.explains(error)) onNoEffect?.();
       else if (!(error instanceof ProposalIndeterminateError || error instanceof StoppedError)) throw error;
       if (!(error instanceof LockLostError)) this.world.count("unanswered call");
       return null;
     }
   }
-}
-
-function isTimeout(error: unknown): boolean {
-  return error instanceof TimeoutError || (error instanceof ProposalIndeterminateError && error.reason === "timeout");
-}
-
-function isShedWrite(error: unknown): boolean {
-  return error instanceof OverloadedError && error.resource === "the queue of writes";
 }

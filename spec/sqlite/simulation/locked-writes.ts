@@ -1,5 +1,6 @@
 import { type Lock, LockLostError } from "../../../lib/index.js";
 import { must } from "../../../lib/testing/invariants.js";
+import type { Overloads } from "./overloads.js";
 import type { Bank, Booking, Rows } from "./releases.js";
 import type { World } from "./world.js";
 
@@ -13,7 +14,10 @@ export class LockedWrites {
   /** The entry that has ended each lock, by its name and token. A member that catches up doesn't report it. */
   private readonly ends = new Map<string, number>();
 
-  constructor(private readonly world: World) {
+  constructor(
+    private readonly world: World,
+    private readonly overloads: Overloads,
+  ) {
     world.events.subscribe((event) => {
       if (event.type !== "LocksChanged") return;
       for (const { change, name, token, index } of event.changes) {
@@ -34,7 +38,7 @@ export class LockedWrites {
     if (world.dice.chance(0.6)) void lock.release();
     else void world.pauseUpTo(40).then(() => lock.release());
     try {
-      const { index, value } = await dispatched;
+      const { index, value } = await this.overloads.watch(bank, dispatched);
       this.writes.set(booking.id, { lock, index });
       world.count("write under a lock");
       return value;
