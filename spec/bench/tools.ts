@@ -46,7 +46,7 @@ const RECIPES = {
   },
   "rxraft 0.3.0": releaseAt("63e16fed"),
   "rxraft 0.5.0": releaseAt("f1d8fada"),
-  "rxraft 0.8.0": releaseAt("63525528"),
+  "rxraft 0.9.0": releaseAt("df0416e3"),
   "slow disk": { sources: ["delays"], script: 'cc -O2 -shared -fPIC -o program "$BENCH/delays/slow-disk.c" -ldl' },
   "slow link": { sources: ["delays"], script: 'cc -O2 -pthread -o program "$BENCH/delays/slow-link.c"' },
 } satisfies Record<string, Recipe>;

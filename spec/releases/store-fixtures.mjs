@@ -11,6 +11,7 @@ import { openAlarms } from "./alarms.mjs";
 import { APPS, openStore, show, tickets } from "./apps.mjs";
 import { PATIENCE_MS, scratch, until } from "./common.mjs";
 import { openDepot, outcomeOf, runPipe } from "./depot.mjs";
+import { openSqliteOptions, playRound, rowsAfter } from "./sqlite-options.mjs";
 
 const CALM = { electionTimeoutMinMs: 1500, electionTimeoutMaxMs: 3000, requestTimeoutMs: PATIENCE_MS };
 const PATIENT = { timeoutMs: PATIENCE_MS };
@@ -223,6 +224,17 @@ export const STORE_FIXTURES = {
     await saveBackup(store.node, join(folder, "backup"));
     await store.stop();
     return expected;
+  },
+
+  async "sqlite-compile-options-log-without-its-database"(folder) {
+    const [live, peers, rounds] = [scratch(), peersAt(25909, "a"), ["first", "second"]];
+    const db = await openSqliteOptions({ id: "a", peers, dataDir: join(live, "a"), ...CALM });
+    for (const round of rounds) await playRound(db, round);
+    assert.deepEqual(await db.query("rows"), rowsAfter(rounds));
+    await copyIdle(live, folder, ["a"]);
+    await db.stop();
+    rmSync(join(folder, "a/state"), { recursive: true }); // so the next start runs every statement again
+    return { kind: "sqliteOptions", peers, rounds };
   },
 };
 

@@ -6,7 +6,7 @@ import { numbers, type Report } from "../report.js";
 import { selectCountedRows, wordsOf } from "../rows.js";
 import { type Stage, urlOf } from "../stage.js";
 
-export const LAST_RELEASE = "rxraft 0.8.0";
+export const LAST_RELEASE = "rxraft 0.9.0";
 const BUDGET = 1.03;
 /** For one order under load, on all members together. */
 const ORDER_BUDGET = { statements: 15, "file calls": 15 };
