@@ -8,7 +8,6 @@ import type { ClientFlags } from "../../lib/cli/client-command.js";
 import { waitFor } from "../../lib/index.js";
 import { openDatabase } from "../../lib/open/sqlite/index.js";
 import { opsHandler } from "../../lib/ops/http/index.js";
-import { describeWithSqlite } from "../sqlite/support.js";
 import { ClientFixture, type CommandResult } from "../support/client-fixture.js";
 import { defined } from "../support/defined.js";
 import { long, longButFirst } from "../support/long.js";
@@ -19,7 +18,7 @@ const IDS = ["a", "b", "c"];
 const SECRET = "a secret that only the members of this test share";
 const PATIENT = { timeoutMs: 200_000 };
 
-describeWithSqlite("a sole member that is restarted with three peers", () => {
+describe("a sole member that is restarted with three peers", () => {
   const stops = new Map<string, () => Promise<void>>();
   let directory: string;
   let ports: number[];

@@ -14,12 +14,12 @@ import type { SqlAnswer } from "../../lib/ops/http/sql-route.js";
 import { Trial } from "../../lib/sqlite/writing/trial/trial.js";
 import { openTestDatabases } from "../../lib/testing/index.js";
 import { NOTES, texts } from "../sqlite/databases.js";
-import { describeWithSqlite, scratchDirectories } from "../sqlite/support.js";
+import { scratchDirectories } from "../sqlite/support.js";
 import { ClientFixture } from "../support/client-fixture.js";
 
 const ENDLESS = "WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n)";
 
-describeWithSqlite("rxraft sql", () => {
+describe("rxraft sql", () => {
   const emptyDirectory = scratchDirectories();
   const open = () => openTestDatabases({ migrations: [NOTES] });
   const servers: Server[] = [];

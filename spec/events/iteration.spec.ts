@@ -9,7 +9,6 @@ import {
   toAsyncIterable,
 } from "../../lib/index.js";
 import { openTestDatabases, openTestStores } from "../../lib/testing/index.js";
-import { itWithSqlite } from "../sqlite/support.js";
 import { defined } from "../support/defined.js";
 import { outcomeOf } from "../support/memory-cluster.js";
 import { ThreadedCluster } from "../support/threaded-cluster.js";
@@ -159,8 +158,8 @@ const STORES = {
     }),
 };
 
-describe.each(Object.entries(STORES))("with %s", (kind, open) => {
-  (kind === "SQLite" ? itWithSqlite : it)("a loop over actions() sets the pace, across a failover", async () => {
+describe.each(Object.entries(STORES))("with %s", (_, open) => {
+  it("a loop over actions() sets the pace, across a failover", async () => {
     await using cluster = (await open()) as Awaited<ReturnType<(typeof STORES)["a reducer"]>>;
     const leader = await cluster.leader();
     const store = defined(cluster.members.find((each) => each !== leader));

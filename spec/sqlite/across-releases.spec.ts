@@ -5,13 +5,12 @@ import { ActionRefusedError } from "../../lib/index.js";
 import { openDatabase, type Sql, TransactionRefusedError } from "../../lib/open/sqlite/index.js";
 import { long } from "../support/long.js";
 import { clusters, type Context } from "./members.js";
-import { describeWithSqlite } from "./support.js";
 
 const ITEMS = "CREATE TABLE items (price); INSERT INTO items VALUES (5)";
 const prices = (sql: Sql) => sql<{ price: number }>`SELECT price FROM items`.map(({ price }) => price);
 const only = (...migrations: string[]) => ({ migrations, transactions: {} });
 
-describeWithSqlite("a database across releases", () => {
+describe("a database across releases", () => {
   const cluster = clusters();
 
   long(it)("gives a replaced member all rows, although the code that wrote them is gone", async () => {

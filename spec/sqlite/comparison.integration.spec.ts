@@ -3,7 +3,6 @@ import { firstValueFrom } from "rxjs";
 import { ofType } from "../../lib/index.js";
 import { long } from "../support/long.js";
 import { clusters, type Options, until } from "./members.js";
-import { describeWithSqlite } from "./support.js";
 
 const count = (rows: number) => `WITH RECURSIVE n(i) AS (VALUES (1) UNION ALL SELECT i + 1 FROM n WHERE i < ${rows})`;
 const SCHEMA = `
@@ -15,7 +14,7 @@ const SCHEMA = `
   ${count(1_500)} INSERT INTO accounts SELECT i, i, iif(i = 1, zeroblob(1000), NULL) FROM n;
   ${count(1_500)} INSERT INTO seats SELECT 'hall', i, NULL FROM n`;
 
-describeWithSqlite("the members of a SQLite store", () => {
+describe("the members of a SQLite store", () => {
   const cluster = clusters();
 
   /** Somebody runs the statement on the file of c, while c is stopped. */

@@ -6,7 +6,7 @@ import { saveBackup } from "../../lib/ops/recovery/index.js";
 import type { Sql } from "../../lib/open/sqlite/index.js";
 import { long } from "../support/long.js";
 import { clusters, type Context, damage, dropLog, lead, until } from "./members.js";
-import { describeWithSqlite, scratchDirectories } from "./support.js";
+import { scratchDirectories } from "./support.js";
 
 const PROGRAM = {
   migrations: ["CREATE TABLE docs (id INTEGER PRIMARY KEY, body CHECK (unixepoch() > 0))"],
@@ -18,7 +18,7 @@ const PROGRAM = {
 };
 const total = (sql: Sql) => sql<{ n: number }>`SELECT sum(length(body)) AS n FROM docs`[0]?.n;
 
-describeWithSqlite("the disk of a SQLite store", () => {
+describe("the disk of a SQLite store", () => {
   const [cluster, emptyDirectory] = [clusters(), scratchDirectories()];
   afterEach(() => jest.restoreAllMocks());
 

@@ -7,7 +7,6 @@ import { openDatabase, TransactionRefusedError } from "../../lib/open/sqlite/ind
 import { long } from "../support/long.js";
 import * as schema from "./library/schema.js";
 import { clusters, type Members } from "./members.js";
-import { describeWithSqlite } from "./support.js";
 
 type Orm = BetterSQLite3Database<typeof schema>;
 type Code = (orm: Orm) => unknown;
@@ -42,7 +41,7 @@ async function open(members: Members, id = "a", migrations = MIGRATIONS) {
   return { db, write: through(() => db.run("any")), read: through(() => db.query("any")) };
 }
 
-describeWithSqlite("Drizzle", () => {
+describe("Drizzle", () => {
   const cluster = clusters();
   const alone = async () => open(await cluster("a"));
 

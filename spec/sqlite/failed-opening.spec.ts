@@ -2,14 +2,14 @@ import { MemoryDisk, MemoryStorage, StoppedError } from "../../lib/index.js";
 import type { TransactionContext } from "../../lib/open/sqlite/index.js";
 import { openDatabaseIn } from "../../lib/open/sqlite/open.js";
 import { defined } from "../support/defined.js";
-import { itWithSqlite, scratchDirectories } from "./support.js";
+import { scratchDirectories } from "./support.js";
 import { VirtualDatabases } from "./virtual-databases.js";
 
 const emptyDirectory = scratchDirectories();
 const peers = { a: "a", b: "b", c: "c" };
 const transactions = { add: ({ sql }: TransactionContext) => void sql`INSERT INTO notes VALUES (1)` };
 
-itWithSqlite("if the disk fails while a database catches up after a crash, opening it says so", async () => {
+it("if the disk fails while a database catches up after a crash, opening it says so", async () => {
   const cluster = new VirtualDatabases<typeof transactions>();
   const { clock, network } = cluster;
   const hosts = Object.keys(peers).map((id) => ({ id, disk: new MemoryDisk({ clock }), directory: emptyDirectory() }));

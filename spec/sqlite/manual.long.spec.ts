@@ -5,12 +5,11 @@ import { lineOf, useCopyOf } from "../package/examples/copy.js";
 import { Child } from "../support/child.js";
 import { defined } from "../support/defined.js";
 import { type Id, IDS, type Order, PEERS, post, shutDown, URLS, whenReady } from "./orders.js";
-import { describeWithSqlite } from "./support.js";
 
 const PAGE = "examples/README.md";
 const RECOVERY_PAGE = "docs/operations/backup-and-recovery.md";
 
-describeWithSqlite(`a reader of ${PAGE}`, () => {
+describe(`a reader of ${PAGE}`, () => {
   const nodes = new Map<string, Child>();
   const copy = useCopyOf("orders");
   let exported = "";

@@ -11,7 +11,7 @@ import { amountOf, ReferencePage } from "../package/docs/reference-page.js";
 import { defined } from "../support/defined.js";
 import { recorded } from "../support/recorded.js";
 import { OrdersLoad, PER_SECOND, USERS } from "./orders-load.js";
-import { describeWithSqlite, scratchDirectories } from "./support.js";
+import { scratchDirectories } from "./support.js";
 
 const page = new ReferencePage("limits.md");
 const PER_DAY = 24 * 3_600 * PER_SECOND;
@@ -28,7 +28,7 @@ function expectRow(count: number, things: string, bytes: number | null, limit: n
   });
 }
 
-describeWithSqlite("the orders service at 300 writes a second", () => {
+describe("the orders service at 300 writes a second", () => {
   const emptyDirectory = scratchDirectories();
 
   /** The numbers of the orders have the size that they have after a day. */

@@ -6,14 +6,13 @@ import { type Sql, TransactionRefusedError } from "../../lib/open/sqlite/index.j
 import { openTestDatabases } from "../../lib/testing/index.js";
 import { catchWarnings } from "../support/warnings.js";
 import { execute } from "./databases.js";
-import { describeWithSqlite } from "./support.js";
 
 const migrationsFolder = join(__dirname, "../../examples/orders/drizzle");
 const ALL = { migrations: readMigrationFiles({ migrationsFolder }).map(({ sql }) => sql.join("")) };
 const BEFORE_DROP = { migrations: ALL.migrations.slice(0, 2) };
 const outboxes = (sql: Sql) => sql`SELECT name FROM sqlite_schema WHERE name = 'outbox'`;
 
-describeWithSqlite("the migrations of the orders service", () => {
+describe("the migrations of the orders service", () => {
   it("give old orders to the guest, and drop the outbox only once it is empty and a pipe has started", async () => {
     using _warnings = catchWarnings(/RXRAFT_MIGRATION_FAILED/);
     const migrations = ALL.migrations.slice(0, 1);

@@ -5,7 +5,6 @@ import type { Order } from "../../examples/orders/schema.js";
 import { restoreBackup, saveBackup } from "../../lib/ops/recovery/index.js";
 import { openTestDatabases } from "../../lib/testing/index.js";
 import { clusters, dropLog, type Members } from "./members.js";
-import { describeWithSqlite } from "./support.js";
 
 // An import would check the example's types with other compiler options than its own.
 const { transactions, queries } = jest.requireActual<{
@@ -24,7 +23,7 @@ const REBUILD = `
   DROP TABLE orders;
   ALTER TABLE next RENAME TO orders`;
 
-describeWithSqlite("the prepared statements of the orders service", () => {
+describe("the prepared statements of the orders service", () => {
   const cluster = clusters();
 
   it("keep working after a migration, a snapshot from the leader and a restore, without being prepared again", async () => {

@@ -8,11 +8,10 @@ import type { Child } from "../support/child.js";
 import { defined } from "../support/defined.js";
 import { everyTenth, keyOf, Webhook } from "./orders-webhook.js";
 import { type Id, IDS, type Order, PEERS, post, shutDown, URLS, whenReady } from "./orders.js";
-import { describeWithSqlite } from "./support.js";
 
 jest.setTimeout(600_000); // a test starts and kills many processes
 
-describeWithSqlite("the orders service", () => {
+describe("the orders service", () => {
   const copy = useCopyOf("orders");
 
   it("runs alone, answers errors with statuses, and limits what a page may do", async () => {

@@ -6,12 +6,12 @@ import Database from "better-sqlite3";
 import { transformSync } from "esbuild";
 import { type Block, blocksOf, commandsOf, ROOT } from "../package/docs/markdown.js";
 import { defined } from "../support/defined.js";
-import { builtPackage, describeWithSqlite, scratchDirectories } from "./support.js";
+import { builtPackage, scratchDirectories } from "./support.js";
 
 const blocksIn = (page: string): Block[] => blocksOf(readFileSync(join(ROOT, page), "utf8"));
 const needsDriver = ({ note }: Block): boolean => note === "not run: needs better-sqlite3";
 
-describeWithSqlite("a reader of the manual", () => {
+describe("a reader of the manual", () => {
   const [build, emptyDirectory] = [builtPackage(), scratchDirectories()];
 
   it("tests a SQLite service", () => {

@@ -5,7 +5,7 @@ import Database from "better-sqlite3";
 import { saveBackup } from "../../lib/ops/recovery/index.js";
 import type { Sql } from "../../lib/open/sqlite/index.js";
 import { clusters, type Context, dropLog } from "./members.js";
-import { describeWithSqlite, scratchDirectories } from "./support.js";
+import { scratchDirectories } from "./support.js";
 
 const DOCS = {
   migrations: [`CREATE TABLE "my ""docs" (id INTEGER PRIMARY KEY, body); CREATE TABLE notes (text)`],
@@ -41,7 +41,7 @@ function openFiles(): string[] {
 
 afterEach(() => jest.restoreAllMocks());
 
-describeWithSqlite("a copy of a database", () => {
+describe("a copy of a database", () => {
   const [cluster, emptyDirectory] = [clusters(), scratchDirectories()];
   const backupFile = () => join(emptyDirectory(), "backup");
 
@@ -93,7 +93,7 @@ describeWithSqlite("a copy of a database", () => {
   });
 });
 
-describeWithSqlite("the temporary files of SQLite", () => {
+describe("the temporary files of SQLite", () => {
   const [cluster, emptyDirectory] = [clusters(), scratchDirectories()];
 
   function setting(assignment = ""): unknown {

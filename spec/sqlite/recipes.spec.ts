@@ -3,10 +3,9 @@ import type { Sql, TransactionContext } from "../../lib/open/sqlite/index.js";
 import { openTestDatabases } from "../../lib/testing/index.js";
 import { readDocuments, rowsUnder } from "../package/docs/markdown.js";
 import { long } from "../support/long.js";
-import { describeWithSqlite } from "./support.js";
 import { execute, NOTES, PROGRAM, texts } from "./databases.js";
 
-describeWithSqlite("the manual's recipes for SQL", () => {
+describe("the manual's recipes for SQL", () => {
   long(it)("rename a column while old and new members write and read, and keep its constraints", async () => {
     const steps = rowsUnder(readDocuments(), "| deployment | its migration | its code writes | its code reads |");
     const migrations = ["CREATE TABLE notes (id INTEGER PRIMARY KEY, text TEXT NOT NULL UNIQUE)"];

@@ -8,9 +8,9 @@ import { SqliteMachine } from "../../lib/sqlite/machine.js";
 import { defined } from "../support/defined.js";
 import { PROGRAM, texts } from "./databases.js";
 import { clusters } from "./members.js";
-import { describeWithSqlite, scratchDirectories } from "./support.js";
+import { scratchDirectories } from "./support.js";
 
-describeWithSqlite("a snapshot that replaces a new member's wrong rows", () => {
+describe("a snapshot that replaces a new member's wrong rows", () => {
   const cluster = clusters();
   const emptyDirectory = scratchDirectories();
 

@@ -1,11 +1,10 @@
 import { JournalTable } from "../../lib/sqlite/applying/pipe-journal-table.js";
 import { KeptSeeds } from "../support/kept-seeds.js";
 import { simulateDatabases } from "./simulation/simulate.js";
-import { describeWithSqlite } from "./support.js";
 
 const seeds = new KeptSeeds();
 
-describeWithSqlite("the pipes of simulated SQLite members", () => {
+describe("the pipes of simulated SQLite members", () => {
   afterEach(() => jest.restoreAllMocks());
 
   it("deliver each transition or announce its gap, through power cuts and wiped disks", async () => {

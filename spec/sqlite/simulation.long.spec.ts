@@ -1,11 +1,10 @@
 import { SEED } from "../support/seed.js";
 import { simulateDatabases } from "./simulation/simulate.js";
-import { describeWithSqlite } from "./support.js";
 
 const RUNS = 10 * Number(process.env["RXRAFT_FUZZ_FACTOR"] ?? 1);
 const SEEDS = Array.from({ length: RUNS }, (_, run) => 1_000 * SEED + run);
 
-describeWithSqlite("simulated SQLite members with different code", () => {
+describe("simulated SQLite members with different code", () => {
   it.each(SEEDS)("stay equal and linearizable with seed %i", async (seed) => {
     const { counts } = await simulateDatabases(seed);
     expect(counts["stale entry"]).toBeGreaterThan(0);

@@ -2,7 +2,6 @@ import { serialize } from "node:v8";
 import { JudgedBatch } from "../../lib/store/sessions/judged-batch.js";
 import type { Basis } from "../../lib/store/sessions/basis.js";
 import { simulateDatabases } from "./simulation/simulate.js";
-import { describeWithSqlite } from "./support.js";
 
 interface Judge {
   readonly table: { readonly head: string };
@@ -12,7 +11,7 @@ interface Judge {
   ) => boolean;
 }
 
-describeWithSqlite("simulated SQLite members with different code", () => {
+describe("simulated SQLite members with different code", () => {
   afterEach(() => jest.restoreAllMocks());
 
   it("are not linearizable if stale calls take effect", async () => {

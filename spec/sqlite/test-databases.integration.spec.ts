@@ -4,7 +4,6 @@ import { ConfigError } from "../../lib/index.js";
 import type { QueryContext, Sql, TransactionContext } from "../../lib/open/sqlite/index.js";
 import { openTestDatabases } from "../../lib/testing/index.js";
 import { defined } from "../support/defined.js";
-import { describeWithSqlite } from "./support.js";
 
 const DAY_MS = 24 * 3_600_000;
 const migrations = ["CREATE TABLE notes (text TEXT, day TEXT DEFAULT CURRENT_DATE)"];
@@ -17,7 +16,7 @@ const texts = (sql: Sql) => sql<{ text: string }>`SELECT text FROM notes`.map(({
 const program = { migrations, transactions, queries: { texts: ({ sql }: QueryContext) => texts(sql) } };
 const fileOf = (sql: Sql) => defined(sql<{ file: string }>`SELECT file FROM pragma_database_list`[0]).file;
 
-describeWithSqlite("a test cluster of databases", () => {
+describe("a test cluster of databases", () => {
   it("keeps its rows through a partition and restarts", async () => {
     await using cluster = await openTestDatabases(program);
     const first = await cluster.leader();

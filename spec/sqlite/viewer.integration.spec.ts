@@ -1,9 +1,9 @@
 import { join } from "node:path";
 import Database from "better-sqlite3";
 import { openDatabase } from "../../lib/open/sqlite/index.js";
-import { describeWithSqlite, scratchDirectories } from "./support.js";
+import { scratchDirectories } from "./support.js";
 
-describeWithSqlite("a start beside a SQLite viewer", () => {
+describe("a start beside a SQLite viewer", () => {
   const emptyDirectory = scratchDirectories();
 
   it("fails with an error that names the file, and succeeds once the viewer is closed", async () => {

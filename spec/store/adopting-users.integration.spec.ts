@@ -8,7 +8,6 @@ import type { QueryContext, TransactionContext } from "../../lib/open/sqlite/ind
 import { openTestDatabases, openTestStores } from "../../lib/testing/index.js";
 import { ROOT } from "../package/docs/markdown.js";
 import { defined } from "../support/defined.js";
-import { describeWithSqlite } from "../sqlite/support.js";
 
 type Action = readonly ["order" | "nothing"];
 type DispatchFor = (user: string, action: Action, key: string) => Promise<{ readonly index: number }>;
@@ -38,7 +37,7 @@ const openDatabase = () =>
   }) as unknown as ReturnType<typeof openReducer>;
 
 describe("a rollout that adds `user` to the keyed calls of a reducer", () => describeRollout(openReducer));
-describeWithSqlite("a rollout that adds `user` to the keyed calls of a database", () => describeRollout(openDatabase));
+describe("a rollout that adds `user` to the keyed calls of a database", () => describeRollout(openDatabase));
 
 function describeRollout(open: typeof openReducer): void {
   let cluster: Awaited<ReturnType<typeof open>>;

@@ -11,7 +11,6 @@ import {
 } from "../../lib/index.js";
 import { failureOf, NOTES, PROGRAM } from "../sqlite/databases.js";
 import { clusters, type Members } from "../sqlite/members.js";
-import { describeWithSqlite } from "../sqlite/support.js";
 
 const AFRESH = /development machine.*move the data directory aside/;
 const reducer = (sum: number, by: number): number => sum + by;
@@ -61,7 +60,7 @@ describe("a reducer's developer is told to start afresh", () => {
   });
 });
 
-describeWithSqlite("a database's developer is told to start afresh", () => {
+describe("a database's developer is told to start afresh", () => {
   const [MINE, THEIRS] = ["CREATE TABLE mine (a)", "CREATE TABLE theirs (a)"];
 
   it.each([

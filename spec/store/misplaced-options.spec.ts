@@ -1,7 +1,6 @@
 import { firstValueFrom } from "rxjs";
 import { ConfigError } from "../../lib/index.js";
 import { openTestDatabases, openTestStores } from "../../lib/testing/index.js";
-import { describeWithSqlite } from "../sqlite/support.js";
 
 interface Context {
   readonly user: string;
@@ -72,7 +71,7 @@ describe("options as the argument of a query", () => {
   });
 });
 
-describeWithSqlite("options as an argument of a transaction", () => {
+describe("options as an argument of a transaction", () => {
   it("are refused before any effect, unless the transaction has a parameter for them", async () => {
     const seen: unknown[] = [];
     const pay: Loose = (_, cents = 0) => (seen.push(cents), cents);

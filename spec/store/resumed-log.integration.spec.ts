@@ -3,7 +3,6 @@ import { pipeTransitions, type ReducerContext, StorageError, waitFor } from "../
 import type { TransactionContext } from "../../lib/open/sqlite/index.js";
 import { ActionGaps } from "../../lib/store/sessions/action-gaps.js";
 import { openTestDatabases, openTestStores } from "../../lib/testing/index.js";
-import { describeWithSqlite } from "../sqlite/support.js";
 
 type Action = ["note"] | ["plan"];
 
@@ -87,7 +86,7 @@ function defineTests(open: () => Promise<Cluster>): void {
 }
 
 describe("a consumer of a reducer's actions whose place is compacted", () => defineTests(openStores));
-describeWithSqlite("a consumer of a database's actions whose place is compacted", () => defineTests(openDatabases));
+describe("a consumer of a database's actions whose place is compacted", () => defineTests(openDatabases));
 
 test("a consumer passes the jump of a recovery only from the last action that has survived", () => {
   const gaps = new ActionGaps(of({ state: 0, index: 7 }), () => true);

@@ -5,7 +5,6 @@ import { StartupGap } from "../../lib/store/startup-gap.js";
 import { recorded } from "../support/recorded.js";
 import { StoreCluster } from "../support/store-cluster.js";
 import { clusters, type Context } from "../sqlite/members.js";
-import { describeWithSqlite } from "../sqlite/support.js";
 
 describe("the transitions of a restarted reducer", () => {
   /** A follower has applied a word, and has stored its commit index. */
@@ -138,7 +137,7 @@ describe("the transitions of a member that applies entries before its program ge
   });
 });
 
-describeWithSqlite("the transitions of a restarted database", () => {
+describe("the transitions of a restarted database", () => {
   const cluster = clusters();
   const add = ({ sql }: Context) => void sql`INSERT INTO notes VALUES ('tea')`;
   const program = { migrations: ["CREATE TABLE notes (text)"], transactions: { add } };
@@ -188,7 +187,7 @@ describeWithSqlite("the transitions of a restarted database", () => {
   });
 });
 
-describeWithSqlite("the transitions of a database after an open that has failed", () => {
+describe("the transitions of a database after an open that has failed", () => {
   const cluster = clusters();
   const add = ({ sql }: Context) => void sql`INSERT INTO notes VALUES ('tea')`;
   const program = { migrations: ["CREATE TABLE notes (text)", "CREATE TABLE tags (name)"], transactions: { add } };

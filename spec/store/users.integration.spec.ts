@@ -4,7 +4,6 @@ import type { QueryContext, TransactionContext } from "../../lib/open/sqlite/ind
 import { openTestDatabases, openTestStores } from "../../lib/testing/index.js";
 import { recorded } from "../support/recorded.js";
 import { StoreCluster } from "../support/store-cluster.js";
-import { describeWithSqlite } from "../sqlite/support.js";
 
 type Notes = readonly { readonly user: string; readonly text: string }[];
 type Action = readonly ["add" | "later", string];
@@ -49,7 +48,7 @@ const openDatabase = () =>
   }) as unknown as ReturnType<typeof openReducer>;
 
 describe("a member with a reducer", () => describeUsers(openReducer));
-describeWithSqlite("a member of openDatabase", () => describeUsers(openDatabase));
+describe("a member of openDatabase", () => describeUsers(openDatabase));
 
 function describeUsers(open: typeof openReducer): void {
   let cluster: Awaited<ReturnType<typeof open>>;

@@ -36,7 +36,6 @@ import {
   withSessions,
 } from "../../lib/index.js";
 import { openTestDatabases, openTestNodes, openTestStores, type TestCluster } from "../../lib/testing/index.js";
-import { describeWithSqlite } from "../sqlite/support.js";
 import { Adder } from "./adder.js";
 
 const ONE = { ids: ["a"], startTime: Date.parse("2031-03-01T12:00:10Z") };
@@ -197,7 +196,7 @@ describe("jobs and schedules follow `advance` by default", () => {
     expect((await runsIn(cluster, starts)).sort()).toEqual(ALL);
   });
 
-  describeWithSqlite("with SQLite", () => {
+  describe("with SQLite", () => {
     it("on a database and its client", async () => {
       await using cluster = await openTestDatabases({ ...ONE, migrations: [], transactions: {} });
       const [member, client] = [cluster.member("a"), await cluster.connect()];

@@ -1,6 +1,5 @@
 import { appendFileSync, copyFileSync, mkdtempSync, rmSync } from "node:fs";
 import { join, resolve } from "node:path";
-import { describeWithSqlite } from "../../sqlite/support.js";
 import { copyBuildTo } from "../../support/built-once.js";
 import { Child } from "../../support/child.js";
 import { needing } from "../../support/skipping.js";
@@ -60,7 +59,7 @@ function expectAgreement(rows: readonly string[][], workloads: number): void {
 const describeOnLinux = needing("Linux", process.platform === "linux", describe);
 
 describeOnLinux("npm run bench", () => {
-  describeWithSqlite("counted", () => {
+  describe("counted", () => {
     it("counts every kind of work for an order, and the same within 0.1 % for a copy of the build", async () => {
       const rows = await countCopy(["--only", "order,1"]);
       const counts = rows.find(([, build]) => build === "rxraft")?.slice(2);

@@ -1,6 +1,5 @@
 import { Random } from "../../../lib/core/random.js";
 import type { CallOptions, RaftEvent } from "../../../lib/index.js";
-import { skipsSqlite } from "../../sqlite/support.js";
 import { CallLedger, reportedIn } from "../../support/call-ledger.js";
 import { defined } from "../../support/defined.js";
 import { long } from "../../support/long.js";
@@ -88,7 +87,7 @@ async function check(shape: string, seeds: readonly number[]): Promise<string[]>
   return [...seen];
 }
 
-const shapes = Object.keys(WORLDS).filter((shape) => shape !== "databases" || !skipsSqlite());
+const shapes = Object.keys(WORLDS);
 
 describe.each(shapes)(
   "among %s, the events count each call once, with the outcome that its caller has seen",

@@ -3,7 +3,6 @@ import type { Page } from "playwright-core";
 import { lineOf, useCopyOf } from "../../package/examples/copy.js";
 import { NOTES, ServedCluster } from "../http/served-cluster.js";
 import { IDS, PEERS, post, shutDown, URLS, whenReady } from "../../sqlite/orders.js";
-import { describeWithSqlite } from "../../sqlite/support.js";
 import { bundlePage, describeInBrowser } from "../../support/browser.js";
 
 jest.mock("../../../lib/ops/dashboard/html.js", () => {
@@ -30,7 +29,7 @@ async function filterBy(tab: Page, words: string): Promise<string[][]> {
 }
 
 describeInBrowser("the dashboard's list of actions", (openTab) => {
-  describeWithSqlite("in the orders service", () => {
+  describe("in the orders service", () => {
     const copy = useCopyOf("orders");
 
     it("says who has cancelled order 7, also after the member that served the page has gone", async () => {

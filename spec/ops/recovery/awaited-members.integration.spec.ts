@@ -13,7 +13,6 @@ import {
 import { FileStorage } from "../../../lib/node/storage/file.js";
 import { recoverLostMajority, restoreBackup, saveBackup } from "../../../lib/ops/recovery/index.js";
 import { clusters, type Context, until } from "../../sqlite/members.js";
-import { describeWithSqlite } from "../../sqlite/support.js";
 import { defined } from "../../support/defined.js";
 import { temporaryDirectory } from "../../support/file-fixture.js";
 import { longButFirst } from "../../support/long.js";
@@ -110,7 +109,7 @@ describe("a restored store that waits for a member", () => {
   });
 });
 
-describeWithSqlite("a database that waits for its members", () => {
+describe("a database that waits for its members", () => {
   const cluster = clusters();
   const migrations = ["CREATE TABLE notes (text TEXT)", "ALTER TABLE notes ADD done DEFAULT 0"];
   const transactions = { add: ({ sql }: Context, text: string) => sql`INSERT INTO notes (text) VALUES (${text})` };

@@ -2,7 +2,6 @@ import { cpSync } from "node:fs";
 import { join } from "node:path";
 import type { Page } from "playwright-core";
 import { AccessError, connect } from "../../../lib/remote/client/index.js";
-import { describeWithSqlite } from "../../sqlite/support.js";
 import { describeInBrowser, type OpenTab } from "../../support/browser.js";
 import { defined } from "../../support/defined.js";
 import { needing } from "../../support/skipping.js";
@@ -15,7 +14,7 @@ const BETTER_AUTH = process.env["BETTER_AUTH"];
 const describeWithBetterAuth = needing("better-auth (set BETTER_AUTH)", BETTER_AUTH !== undefined, describe);
 
 describeWithBetterAuth("the guide to a login", () => {
-  describeWithSqlite("with SQLite", () => describeInBrowser("and React", defineTests));
+  describe("with SQLite", () => describeInBrowser("and React", defineTests));
 });
 
 function defineTests(openTab: OpenTab): void {

@@ -1,9 +1,8 @@
 import { lineOf, useCopyOf } from "../examples/copy.js";
 import { shutDown, URLS, whenReady } from "../../sqlite/orders.js";
-import { describeWithSqlite } from "../../sqlite/support.js";
 import { describeInBrowser } from "../../support/browser.js";
 
-describeWithSqlite("the orders service", () => {
+describe("the orders service", () => {
   describeInBrowser("has a page that", (openTab) => {
     const copy = useCopyOf("orders");
 

@@ -1,11 +1,10 @@
 import { rmSync } from "node:fs";
-import { describeWithSqlite } from "../../sqlite/support.js";
 import { describeInBrowser } from "../../support/browser.js";
 import { TutorialReader } from "../docs/tutorial-reader.js";
 import { emptyProject } from "../docs/user-project.js";
 import { lineOf } from "../examples/copy.js";
 
-describeWithSqlite("Getting started", () => {
+describe("Getting started", () => {
   describeInBrowser("step by step", (openTab) => {
     let project: string;
     let reader: TutorialReader;

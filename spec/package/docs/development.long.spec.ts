@@ -1,7 +1,6 @@
 import { rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { transformSync } from "esbuild";
-import { describeWithSqlite } from "../../sqlite/support.js";
 import { Child } from "../../support/child.js";
 import { defined } from "../../support/defined.js";
 import { Addresses } from "./addresses.js";
@@ -11,7 +10,7 @@ import { emptyProject } from "./user-project.js";
 const { blocks } = defined(readDocuments().find(({ path }) => path === "docs/guides/development.md"));
 const step = (name: string): string => defined(blocks.find(({ note }) => note === `step: ${name}`)).code;
 
-describeWithSqlite("the guide on development", () => {
+describe("the guide on development", () => {
   let project: string;
   let db: string;
   beforeEach(async () => {

@@ -1,4 +1,3 @@
-import { describeWithSqlite, skipsSqlite } from "../../sqlite/support.js";
 import { long } from "../../support/long.js";
 import { describeOnPosix } from "../../support/platform.js";
 import { needing } from "../../support/skipping.js";
@@ -17,10 +16,6 @@ const documents = readDocuments().map((document) => ({
 /** The steps of the tutorial build on each other, so they have a test of their own. */
 const otherDocuments = documents.filter(({ path }) => path !== "docs/getting-started.md");
 const programs = [...documents.flatMap((document) => document.programs), ...readExamples()];
-/** Without better-sqlite3, the programs that need it are only type-checked. */
-const runnable = skipsSqlite()
-  ? programs.filter(({ source }) => !/rxraft\/sqlite|openTestDatabases/.test(source))
-  : programs;
 const sessions = otherDocuments
   .map(({ path, commands }) => ({ path, commands: commands.filter(({ line }) => !isSetUp(line)) }))
   .filter(({ commands }) => commands.length > 0);
@@ -37,7 +32,7 @@ long(describeOnPosix)("the examples of the documentation", () => {
   let outputs: ReadonlyMap<Program, Promise<readonly string[]>>;
   beforeAll(async () => {
     project = await openUserProject(programs);
-    outputs = startAll(runnable, (program) => project.execute(program, EXAMPLE_CLIENTS[program.name]));
+    outputs = startAll(programs, (program) => project.execute(program, EXAMPLE_CLIENTS[program.name]));
   });
   afterAll(() => project.dispose());
 
@@ -45,13 +40,11 @@ long(describeOnPosix)("the examples of the documentation", () => {
     expect(project.compilerErrors).toEqual([]);
   });
 
-  it.each(runnable)("print the documented output: $name", async (program) => {
+  it.each(programs)("print the documented output: $name", async (program) => {
     for (const printed of (await outputs.get(program)) ?? []) expect(printed).toMatch(patternOf(program.output ?? "…"));
   });
 
   // These report as skipped what this machine can't run.
-  for (const { name } of programs.filter((program) => !runnable.includes(program)))
-    describeWithSqlite(name, () => it("prints the documented output", () => undefined));
   for (const { path } of sessions.filter(({ commands }) => !commands.every(isInstalled)))
     needing("curl and OpenSSL 3", false, it)(`run without errors as shell commands: ${path}`, () => undefined);
 

@@ -10,7 +10,7 @@ import type { Sql, TransactionContext } from "../../../lib/open/sqlite/index.js"
 import { SqliteMachine } from "../../../lib/sqlite/machine.js";
 import { VirtualClock } from "../../../lib/testing/index.js";
 import { defined } from "../../support/defined.js";
-import { describeWithSqlite, scratchDirectories } from "../support.js";
+import { scratchDirectories } from "../support.js";
 import { NOTES, PROGRAM, texts } from "../databases.js";
 
 const SCHEMA = `${NOTES};
@@ -60,7 +60,7 @@ class Member {
   }
 }
 
-describeWithSqlite("the commits of openDatabase", () => {
+describe("the commits of openDatabase", () => {
   const emptyDirectory = scratchDirectories();
   let member: Member;
 

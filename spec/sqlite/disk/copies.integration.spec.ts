@@ -9,7 +9,7 @@ import { openTestDatabases } from "../../../lib/testing/test-databases.js";
 import { long } from "../../support/long.js";
 import { execute } from "../databases.js";
 import { clusters, dropLog } from "../members.js";
-import { describeWithSqlite, scratchDirectories } from "../support.js";
+import { scratchDirectories } from "../support.js";
 import { bytesIn, contentsOf, DOCS, MIB, names, rows, shrink, smallDisks } from "./support.js";
 
 afterEach(() => jest.restoreAllMocks());
@@ -19,7 +19,7 @@ function leaveNoRoomForCompaction(): void {
   jest.spyOn(fs, "statfsSync").mockImplementation(() => ({ bsize: MIB, blocks: 1_000, bavail: 30 }) as fs.StatsFs);
 }
 
-describeWithSqlite("the copies of a database", () => {
+describe("the copies of a database", () => {
   const [cluster, emptyDirectory] = [clusters(), scratchDirectories()];
 
   async function withDeletedRows(keptBytes = 100) {
@@ -111,7 +111,7 @@ describeWithSqlite("the copies of a database", () => {
   });
 });
 
-describeWithSqlite("the file of openDatabase", () => {
+describe("the file of openDatabase", () => {
   const emptyDirectory = scratchDirectories();
   clusters(); // takes the warnings
   const program = { ...DOCS, ids: ["a"], transactions: { ...DOCS.transactions, execute } };

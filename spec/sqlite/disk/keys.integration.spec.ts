@@ -5,13 +5,12 @@ import { ofType, StorageError, StorageFullError } from "../../../lib/index.js";
 import { checkpointFrom } from "../../../lib/sqlite/disk/incoming.js";
 import { openTestDatabases } from "../../../lib/testing/test-databases.js";
 import { clusters, dropLog } from "../members.js";
-import { describeWithSqlite } from "../support.js";
 import { long } from "../../support/long.js";
 import { DOCS, MIB, names } from "./support.js";
 
 const PROGRAM = { ...DOCS, transactions: { ...DOCS.transactions, answer: () => "x".repeat(4_000) } };
 
-describeWithSqlite("a database with 6 MiB of idempotency keys and results", () => {
+describe("a database with 6 MiB of idempotency keys and results", () => {
   clusters(); // takes the warnings
   /** For each member. Without keys, the reserve of these disks has 32 MiB. */
   let freeMib: number[];

@@ -3,10 +3,10 @@ import { dirname, join } from "node:path";
 import { Child } from "../../support/child.js";
 import { bundle } from "../bundle.js";
 import { clusters, dropLog } from "../members.js";
-import { builtPackage, describeWithSqlite } from "../support.js";
+import { builtPackage } from "../support.js";
 import { DOCS, rows } from "./support.js";
 
-describeWithSqlite("a member that is killed at each step on its files", () => {
+describe("a member that is killed at each step on its files", () => {
   const [build, cluster] = [builtPackage(), clusters()];
 
   it.each([

@@ -7,7 +7,6 @@ import { Trial } from "../../../lib/sqlite/writing/trial/trial.js";
 import { SqliteMachine } from "../../../lib/sqlite/machine.js";
 import { openTestDatabases } from "../../../lib/testing/test-databases.js";
 import { clusters, until } from "../members.js";
-import { describeWithSqlite } from "../support.js";
 import { long, longButFirst } from "../../support/long.js";
 import { DOCS, MIB, names, smallDisks } from "./support.js";
 import { failInserts } from "./volumes.js";
@@ -27,7 +26,7 @@ const PROGRAM = {
   },
 };
 
-describeWithSqlite("a database on a small disk", () => {
+describe("a database on a small disk", () => {
   const cluster = clusters();
   /** The MiB of each member's disk. */
   let sizes: number[];

@@ -2,11 +2,10 @@ import { firstValueFrom } from "rxjs";
 import { pipeTransitions, StorageFullError } from "../../../lib/index.js";
 import { defined } from "../../support/defined.js";
 import { summaryOf } from "../../system/problems/views.js";
-import { describeWithSqlite } from "../support.js";
 import { MIB, names } from "./support.js";
 import { onVolumes } from "./volumes.js";
 
-describeWithSqlite("volumes that run out of space", () => {
+describe("volumes that run out of space", () => {
   it("make a leader that can't apply hand over and refuse its calls, until it has room", async () => {
     await using volumes = await onVolumes();
     const small = defined(volumes.all().find(({ metrics }) => metrics.value.role === "leader"));

@@ -4,10 +4,10 @@ import { StorageError } from "../../../lib/index.js";
 import { loadDriver } from "../../../lib/sqlite/base/driver.js";
 import { connect } from "../../../lib/sqlite/file/file.js";
 import { trimWal } from "../../../lib/sqlite/file/wal.js";
-import { describeWithSqlite, scratchDirectories } from "../support.js";
+import { scratchDirectories } from "../support.js";
 import { MIB } from "../disk/support.js";
 
-describeWithSqlite("the write-ahead log", () => {
+describe("the write-ahead log", () => {
   const emptyDirectory = scratchDirectories();
 
   it("gives back the room of a rollback without a checkpoint, and keeps the commits before and after it", () => {

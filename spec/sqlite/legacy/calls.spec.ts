@@ -6,7 +6,6 @@ import { defined } from "../../support/defined.js";
 import { recorded } from "../../support/recorded.js";
 import { texts } from "../databases.js";
 import { insertOddValues, ODD_VALUES, storedValues } from "../odd-values.js";
-import { describeWithSqlite } from "../support.js";
 import { call, CLUSTER_TIME, oldLogs, raw, refusal } from "./old-log.js";
 
 const SCHEMA = `
@@ -22,7 +21,7 @@ const UNIQUE = { refusal: "UNIQUE constraint failed: notes.text" };
 
 type Code = (sql: Sql, context: Context) => unknown;
 
-describeWithSqlite("a logged call of openSqlite", () => {
+describe("a logged call of openSqlite", () => {
   const openLog = oldLogs();
 
   /** `callOf` makes a call that runs a function of the test, which no log could hold. */

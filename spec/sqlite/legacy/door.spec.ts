@@ -2,10 +2,9 @@ import type { Sql } from "../../../lib/open/sqlite/index.js";
 import { LegacyMachine } from "../../../lib/sqlite/legacy/machine.js";
 import { PROGRAM, texts } from "../databases.js";
 import { clusters, dropLog, until } from "../members.js";
-import { describeWithSqlite } from "../support.js";
 import { long } from "../../support/long.js";
 
-describeWithSqlite("the rules of openSqlite", () => {
+describe("the rules of openSqlite", () => {
   const cluster = clusters();
   afterEach(() => jest.restoreAllMocks());
 

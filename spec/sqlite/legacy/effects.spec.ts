@@ -3,7 +3,6 @@ import type { Sql } from "../../../lib/open/sqlite/index.js";
 import { accepted } from "../../../lib/sqlite/entries/calls.js";
 import type { Effect, WriteOutcome } from "../../../lib/sqlite/entries/effects.js";
 import { recorded } from "../../support/recorded.js";
-import { describeWithSqlite } from "../support.js";
 import { CLUSTER_TIME, oldLogs } from "./old-log.js";
 
 const COLUMNS = "(id INTEGER PRIMARY KEY, created DEFAULT (strftime('%s', 'now')))";
@@ -11,7 +10,7 @@ const COLUMNS = "(id INTEGER PRIMARY KEY, created DEFAULT (strftime('%s', 'now')
 const SCHEMA = `CREATE TABLE users ${COLUMNS}; CREATE TABLE \`check\` ${COLUMNS}`;
 const users = (sql: Sql) => sql`SELECT id FROM users`;
 
-describeWithSqlite("a logged write into a table whose default needs the time", () => {
+describe("a logged write into a table whose default needs the time", () => {
   const openLog = oldLogs();
 
   it.each<[number | undefined, WriteOutcome, unknown[]]>([

@@ -8,9 +8,9 @@ import { LegacyMachine } from "../../../lib/sqlite/legacy/machine.js";
 import { unpack } from "../../support/tar.js";
 import { notes, PROGRAM } from "../example-0.1.0/program.js";
 import { clusters } from "../members.js";
-import { describeWithSqlite, scratchDirectories } from "../support.js";
+import { scratchDirectories } from "../support.js";
 
-describeWithSqlite("the data of the SQLite example of rxraft 0.1.0", () => {
+describe("the data of the SQLite example of rxraft 0.1.0", () => {
   const [cluster, emptyDirectory] = [clusters(), scratchDirectories()];
   afterEach(() => jest.restoreAllMocks());
 

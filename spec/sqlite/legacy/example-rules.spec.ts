@@ -3,7 +3,6 @@ import type { Context, Sql } from "../../../lib/open/sqlite/index.js";
 import { recorded } from "../../support/recorded.js";
 import { execute } from "../databases.js";
 import { notes, PROGRAM } from "../example-0.1.0/program.js";
-import { describeWithSqlite } from "../support.js";
 import { call, CLUSTER_TIME, type OldLog, oldLogs, PROPOSER_TIME, refusal } from "./old-log.js";
 
 const DONE = { value: undefined };
@@ -20,7 +19,7 @@ function expectRulesOfExample(log: OldLog, text: string): void {
   expect(log.run("look")).toEqual({ value: PROPOSER_TIME });
 }
 
-describeWithSqlite("a logged call of the example", () => {
+describe("a logged call of the example", () => {
   const openLog = oldLogs();
   const open = () => openLog({ migrations: PROGRAM.migrations, transactions });
 

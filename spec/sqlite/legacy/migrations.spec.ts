@@ -1,6 +1,5 @@
 /** Pins how the migrations that `openSqlite` has logged apply. */
 import type { Context, Sql } from "../../../lib/open/sqlite/index.js";
-import { describeWithSqlite } from "../support.js";
 import { countsOfShop, logOfTangled, SHOP, TANGLED } from "../tool-migrations.js";
 import { call, CLUSTER_TIME, oldLogs, refusal } from "./old-log.js";
 
@@ -15,7 +14,7 @@ const transactions = {
 const pay = (cents: number) => ({ ...call("pay", cents), version: 2 });
 const schema = (sql: Sql) => sql`SELECT name, sql FROM sqlite_schema WHERE name NOT LIKE 'raft%'`;
 
-describeWithSqlite("a logged migration of openSqlite", () => {
+describe("a logged migration of openSqlite", () => {
   const openLog = oldLogs();
   const open = (...migrations: string[]) => openLog({ migrations, transactions });
 

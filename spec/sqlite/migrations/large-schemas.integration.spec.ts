@@ -1,7 +1,6 @@
 import Database from "better-sqlite3";
 import { rowidCheckOf } from "../../../lib/sqlite/statements/write-guard.js";
 import { openTestDatabases } from "../../../lib/testing/index.js";
-import { describeWithSqlite } from "../support.js";
 
 const LARGEST = "9223372036854775807";
 
@@ -15,7 +14,7 @@ async function start(migrations: string[]): Promise<void> {
   await cluster.member("a").read(() => null, { timeoutMs: 300_000 });
 }
 
-describeWithSqlite("a migration in a large schema", () => {
+describe("a migration in a large schema", () => {
   afterEach(() => jest.restoreAllMocks());
 
   it("prepares no statement for each table that is there", async () => {

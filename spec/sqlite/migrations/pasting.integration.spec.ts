@@ -2,7 +2,6 @@ import { openTestDatabases } from "../../../lib/testing/index.js";
 import { execute } from "../databases.js";
 import { expectRefusal } from "../refusals.js";
 import { clusters } from "../members.js";
-import { describeWithSqlite } from "../support.js";
 
 const FIRST = "CREATE TABLE t (n)";
 const CLEAN = "-- customers\nCREATE TABLE customers (\n  name TEXT,\n  city TEXT DEFAULT 'Ulm'\n);\n";
@@ -18,7 +17,7 @@ async function released(text: string) {
   return test;
 }
 
-describeWithSqlite("a migration that was pasted, or saved on another system", () => {
+describe("a migration that was pasted, or saved on another system", () => {
   const { warnings } = clusters();
 
   it.each([

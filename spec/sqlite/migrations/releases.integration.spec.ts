@@ -5,7 +5,6 @@ import { Readiness } from "../../../lib/ops/http/status-routes.js";
 import { type Sql, type TransactionContext, TransactionRefusedError } from "../../../lib/open/sqlite/index.js";
 import { openTestDatabases } from "../../../lib/testing/index.js";
 import { clusters, PATIENT, until } from "../members.js";
-import { describeWithSqlite } from "../support.js";
 import { long } from "../../support/long.js";
 import { NOTES, PROGRAM, texts } from "../databases.js";
 
@@ -19,7 +18,7 @@ const colours = (sql: Sql) =>
   sql<{ colour: unknown }>`SELECT colour FROM notes ORDER BY id`.map(({ colour }) => colour);
 const obstacleOf = ({ node }: { node: object }) => new Readiness(node as never, PATIENT.timeoutMs).obstacle();
 
-describeWithSqlite("a release with openDatabase", () => {
+describe("a release with openDatabase", () => {
   const cluster = clusters();
 
   long(it)(

@@ -5,7 +5,6 @@ import { type Sql, TransactionRefusedError } from "../../../lib/open/sqlite/inde
 import { openTestDatabases } from "../../../lib/testing/index.js";
 import { long } from "../../support/long.js";
 import { clockAhead, clusters, type Context, until } from "../members.js";
-import { describeWithSqlite } from "../support.js";
 import { countsOfShop, logOfTangled, SHOP, TANGLED } from "../tool-migrations.js";
 
 const DAY_MS = 86_400_000;
@@ -13,7 +12,7 @@ const transactions = { add: ({ sql }: Context, name: string) => void sql`INSERT 
 const program = (...migrations: string[]) => ({ migrations, transactions });
 const schema = (sql: Sql) => sql`SELECT name, sql FROM sqlite_schema WHERE name NOT LIKE 'raft%'`;
 
-describeWithSqlite("a migration", () => {
+describe("a migration", () => {
   const cluster = clusters();
 
   it("keeps the children of a parent table that Drizzle or Prisma rebuilds, on every member", async () => {

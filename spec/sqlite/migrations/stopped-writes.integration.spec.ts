@@ -2,7 +2,6 @@ import { d1Of, TransactionRefusedError } from "../../../lib/open/sqlite/index.js
 import { WriteGuard } from "../../../lib/sqlite/statements/write-guard.js";
 import { openTestDatabases } from "../../../lib/testing/index.js";
 import { clusters } from "../members.js";
-import { describeWithSqlite } from "../support.js";
 import { execute } from "../databases.js";
 import { expectRefusal } from "../refusals.js";
 
@@ -28,7 +27,7 @@ async function inUse(first: string, ...later: string[]) {
   return test;
 }
 
-describeWithSqlite("a migration that would stop writes", () => {
+describe("a migration that would stop writes", () => {
   const { warnings } = clusters();
   afterEach(() => jest.restoreAllMocks());
 
@@ -129,7 +128,7 @@ describeWithSqlite("a migration that would stop writes", () => {
   });
 });
 
-describeWithSqlite("after a check has begun to use a date function", () => {
+describe("after a check has begun to use a date function", () => {
   it.each([
     ["datetime('now')", [], "datetime()"],
     ["datetime(?, '+1 day')", ["now"], "datetime(datetime(), '+1 day')"],

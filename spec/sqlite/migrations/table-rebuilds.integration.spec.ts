@@ -2,7 +2,6 @@ import { openTestDatabases } from "../../../lib/testing/index.js";
 import { execute } from "../databases.js";
 import { expectRefusal } from "../refusals.js";
 import { clusters } from "../members.js";
-import { describeWithSqlite } from "../support.js";
 
 const TABLES = "CREATE TABLE notes (id, text); CREATE TABLE audit (what);";
 const INDEX = "CREATE INDEX by_text ON notes (text);";
@@ -23,7 +22,7 @@ async function released(first: string, later: string[], ids = ["a"]) {
   return test;
 }
 
-describeWithSqlite("a migration that rebuilds a table", () => {
+describe("a migration that rebuilds a table", () => {
   const { warnings } = clusters();
 
   it.each([

@@ -1,14 +1,13 @@
 import Database from "better-sqlite3";
 import { d1Of, type D1Binding, TransactionRefusedError } from "../../../lib/open/sqlite/index.js";
 import { openTestDatabases } from "../../../lib/testing/index.js";
-import { describeWithSqlite } from "../support.js";
 
 const SCHEMA = `
   CREATE TABLE notes (id INTEGER PRIMARY KEY, text UNIQUE);
   CREATE TABLE "it's größer" (a); CREATE TABLE optimize (a); CREATE VIRTUAL TABLE search USING fts4;
   CREATE VIEW files AS SELECT file FROM pragma_database_list`;
 
-describeWithSqlite("a D1 binding", () => {
+describe("a D1 binding", () => {
   const open = () => openTestDatabases({ migrations: [SCHEMA] });
   let cluster: Awaited<ReturnType<typeof open>>;
   let d1: D1Binding;

@@ -3,7 +3,6 @@ import { join } from "node:path";
 import { d1Of } from "../../../lib/open/sqlite/index.js";
 import { opsHandler } from "../../../lib/ops/http/index.js";
 import { openTestDatabases } from "../../../lib/testing/index.js";
-import { describeWithSqlite } from "../support.js";
 
 /** The sqlite3 program of the version in each name has written these, with `.dump` or `.dump --data-only`. */
 const file = (name: string): string => readFileSync(join(__dirname, "exports", `${name}.sql`), "utf8");
@@ -14,7 +13,7 @@ const OTHER_TABLES = `
   CREATE TABLE teams (id INTEGER PRIMARY KEY on conflict replace);
   CREATE TABLE players (team REFERENCES Teams ON DELETE CASCADE)`;
 
-describeWithSqlite("an export that is sent to the SQL route", () => {
+describe("an export that is sent to the SQL route", () => {
   const open = () => openTestDatabases({ migrations: [file("schema"), OTHER_TABLES] });
   let cluster: Awaited<ReturnType<typeof open>>;
   const select = (text: string) => d1Of(cluster.member("b")).prepare(text).raw();

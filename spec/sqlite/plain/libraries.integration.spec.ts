@@ -8,7 +8,6 @@ import { D1Dialect } from "kysely-d1";
 import { d1Of, TransactionRefusedError } from "../../../lib/open/sqlite/index.js";
 import { openTestDatabases } from "../../../lib/testing/index.js";
 import * as schema from "../library/schema.js";
-import { describeWithSqlite } from "../support.js";
 
 interface Tables {
   authors: { id: Generated<number>; name: string };
@@ -18,7 +17,7 @@ const { authors, books } = schema;
 const migrationsFolder = join(__dirname, "../library/drizzle");
 const migrations = readMigrationFiles({ migrationsFolder }).map(({ sql }) => sql.join(""));
 
-describeWithSqlite("Drizzle's driver for D1", () => {
+describe("Drizzle's driver for D1", () => {
   it("writes each mode of a column, and reads joins and relations, also in a batch", async () => {
     await using test = await openTestDatabases({ migrations });
     const [a, b] = [drizzle(d1Of(test.member("a")), { schema }), drizzle(d1Of(test.member("b")), { schema })];
@@ -57,7 +56,7 @@ describeWithSqlite("Drizzle's driver for D1", () => {
   });
 });
 
-describeWithSqlite("Kysely", () => {
+describe("Kysely", () => {
   afterEach(() => jest.restoreAllMocks());
 
   it("writes, reads and describes the tables through its dialect for D1, and compiles a batch", async () => {
@@ -87,7 +86,7 @@ describeWithSqlite("Kysely", () => {
   });
 });
 
-describeWithSqlite("the connection of `orm`", () => {
+describe("the connection of `orm`", () => {
   const TEXTS = ["SELECT * FROM authors", "DELETE FROM authors", "DELETE FROM authors RETURNING id", "SAVEPOINT a"];
   const factsOf = (db: Database.Database) => ({
     states: [db.open, db.inTransaction, db.readonly],

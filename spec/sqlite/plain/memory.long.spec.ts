@@ -5,7 +5,7 @@ import { Child } from "../../support/child.js";
 import { ask } from "../../support/http-request.js";
 import { reservePorts } from "../../support/ports.js";
 import { bundle } from "../bundle.js";
-import { builtPackage, describeWithSqlite, scratchDirectories } from "../support.js";
+import { builtPackage, scratchDirectories } from "../support.js";
 
 const HEAP = "--max-old-space-size=160";
 
@@ -15,7 +15,7 @@ const listOf = (count: number, item: string) => Array<string>(count).fill(item).
 const numbers = (count: number) => `WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT ${count})`;
 const LEFT_OUT = "rows are left out";
 
-describeWithSqlite("plain SQL in a heap of 160 MB", () => {
+describe("plain SQL in a heap of 160 MB", () => {
   const [built, emptyDirectory] = [builtPackage(), scratchDirectories()];
   let script: string;
   let member: Child;

@@ -1,12 +1,12 @@
 import { firstValueFrom, type Observable } from "rxjs";
 import { catchWarnings } from "../../support/warnings.js";
-import { describeWithSqlite, scratchDirectories } from "../support.js";
+import { scratchDirectories } from "../support.js";
 import { PROGRAM } from "../databases.js";
 import { VirtualDatabases } from "../virtual-databases.js";
 
 jest.unmock("../../../lib/store/queries/runner.js"); // so that queries are timed
 
-describeWithSqlite("a member whose followed query takes 40 ms", () => {
+describe("a member whose followed query takes 40 ms", () => {
   const emptyDirectory = scratchDirectories();
 
   it.each([

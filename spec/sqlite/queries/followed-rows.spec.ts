@@ -7,7 +7,6 @@ import * as shop from "../../../examples/orders/schema.js";
 import { pipeTransitions } from "../../../lib/index.js";
 import type { QueryContext, TransactionContext } from "../../../lib/open/sqlite/index.js";
 import { openTestDatabases } from "../../../lib/testing/index.js";
-import { describeWithSqlite } from "../support.js";
 import { long } from "../../support/long.js";
 
 // An import would check the example's types with other compiler options than its own.
@@ -68,7 +67,7 @@ async function expectRuns(read: Read, write: Write, names: string[], pureQueries
   expect(streams.map(({ value }) => value)).toEqual(answers.flatMap((answer) => [answer, answer]));
 }
 
-describeWithSqlite("with pureQueries, a write runs only the followed queries of its rows", () => {
+describe("with pureQueries, a write runs only the followed queries of its rows", () => {
   it.each<[string, Read]>([
     [
       "several conditions",

@@ -5,7 +5,6 @@ import { BackgroundSweep } from "../../../lib/store/queries/background-sweep.js"
 import { TableVersions } from "../../../lib/store/queries/table-versions.js";
 import { StatementTables } from "../../../lib/sqlite/queries/statement-tables.js";
 import { openTestDatabases } from "../../../lib/testing/index.js";
-import { describeWithSqlite } from "../support.js";
 import { execute } from "../databases.js";
 
 const SCHEMA = `
@@ -84,7 +83,7 @@ async function following(query: Query, schema = SCHEMA, ids = ["a"], pureQueries
 
 afterEach(() => jest.restoreAllMocks());
 
-describeWithSqlite("a followed query, without the runs in the background,", () => {
+describe("a followed query, without the runs in the background,", () => {
   beforeEach(() => void jest.spyOn(BackgroundSweep.prototype, "request").mockReturnValue());
 
   it.each([
@@ -189,7 +188,7 @@ describeWithSqlite("a followed query, without the runs in the background,", () =
   });
 });
 
-describeWithSqlite("a followed query that also reads a variable", () => {
+describe("a followed query that also reads a variable", () => {
   function followingAmongMany(query: Query) {
     jest.spyOn(TableVersions.prototype, "maySkipAmong").mockReturnValue(true);
     return following(query, SCHEMA, ["a"], false);

@@ -2,9 +2,8 @@ import { firstValueFrom } from "rxjs";
 import { ConfigError } from "../../../lib/index.js";
 import { BackgroundSweep } from "../../../lib/store/queries/background-sweep.js";
 import { openTestDatabases } from "../../../lib/testing/index.js";
-import { describeWithSqlite } from "../support.js";
 
-describeWithSqlite("a followed query that also reads a variable, after a write to another table,", () => {
+describe("a followed query that also reads a variable, after a write to another table,", () => {
   afterEach(() => jest.restoreAllMocks());
 
   it.each([

@@ -3,7 +3,6 @@ import { firstValueFrom } from "rxjs";
 import { type Sql, TransactionRefusedError } from "../../../lib/open/sqlite/index.js";
 import { replaceImpureFunctions } from "../../../lib/sqlite/statements/impure-functions.js";
 import { openTestDatabases } from "../../../lib/testing/index.js";
-import { describeWithSqlite } from "../support.js";
 import { add, execute, NOTES, PROGRAM } from "../databases.js";
 import { catchWarnings } from "../../support/warnings.js";
 
@@ -30,7 +29,7 @@ const open = () =>
     },
   });
 
-describeWithSqlite("a statement that only reads", () => {
+describe("a statement that only reads", () => {
   it("gets the time in a single query, but not in a followed one", async () => {
     await using test = await open();
     const [db, client] = [test.member("a"), await test.connect()];
@@ -103,7 +102,7 @@ describeWithSqlite("a statement that only reads", () => {
   });
 });
 
-describeWithSqlite("CURRENT_TIMESTAMP", () => {
+describe("CURRENT_TIMESTAMP", () => {
   it("is computed once for each time, and stays out of indexes", () => {
     const [computed, db] = [jest.fn(), new Database(":memory:")];
     let now = 0;

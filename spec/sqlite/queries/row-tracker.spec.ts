@@ -1,9 +1,8 @@
 import Database from "better-sqlite3";
 import type { Write } from "../../../lib/sqlite/entries/effects.js";
 import { RowTracker } from "../../../lib/sqlite/queries/row-tracker.js";
-import { describeWithSqlite } from "../support.js";
 
-describeWithSqlite("finding the rows of a write", () => {
+describe("finding the rows of a write", () => {
   it.each([
     "INSERT INTO t (a, b) VALUES (1, 1), (5, 5) ON CONFLICT (a, b) DO UPDATE SET c = 0",
     "INSERT INTO t (a, b) VALUES (4, 4), (5, 5)",

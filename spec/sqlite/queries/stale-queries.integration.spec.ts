@@ -1,9 +1,8 @@
 import type { QueryContext } from "../../../lib/open/sqlite/index.js";
 import { clusters, PATIENT } from "../members.js";
-import { describeWithSqlite } from "../support.js";
 import { PROGRAM, texts } from "../databases.js";
 
-describeWithSqlite("a stale query of openDatabase", () => {
+describe("a stale query of openDatabase", () => {
   const cluster = clusters();
 
   it("waits for the migration that creates its table", async () => {

@@ -6,7 +6,6 @@ import { openTestDatabases } from "../../../lib/testing/index.js";
 import { execute } from "../databases.js";
 import { clusters } from "../members.js";
 import { expectRefusal } from "../refusals.js";
-import { describeWithSqlite } from "../support.js";
 
 const TABLES = "CREATE TABLE t (n UNIQUE); CREATE VIRTUAL TABLE ln USING fts5(text)";
 const INSERT = "INSERT INTO t VALUES (2)";
@@ -22,7 +21,7 @@ const IN_THE_SCHEMA = {
 
 const open = (...migrations: string[]) => openTestDatabases({ ids: ["a"], migrations, transactions: { execute } });
 
-describeWithSqlite("SQLite's inexact functions", () => {
+describe("SQLite's inexact functions", () => {
   const cluster = clusters();
   const { warnings } = cluster;
   afterEach(() => jest.restoreAllMocks());

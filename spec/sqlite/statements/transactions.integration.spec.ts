@@ -4,7 +4,6 @@ import { defined } from "../../support/defined.js";
 import { texts } from "../databases.js";
 import { clusters, type Context } from "../members.js";
 import { insertOddValues, ODD_VALUES, storedValues } from "../odd-values.js";
-import { describeWithSqlite } from "../support.js";
 
 const SCHEMA = `
   CREATE TABLE notes (id INTEGER PRIMARY KEY, text TEXT UNIQUE, at);
@@ -16,7 +15,7 @@ const SCHEMA = `
 type Code = (sql: Sql, context: Context) => unknown;
 const raw = (sql: Sql, text: string) => sql<Record<string, unknown>>(Object.assign([text], { raw: [text] }));
 
-describeWithSqlite("a transaction", () => {
+describe("a transaction", () => {
   const cluster = clusters();
 
   /** One member, whose transaction `call` runs a function of the test. */

@@ -5,7 +5,6 @@ import { openTestDatabases } from "../../../lib/testing/index.js";
 import { Dice } from "../../../lib/testing/simulation/plan.js";
 import { SEED } from "../../support/seed.js";
 import { add, NOTES, texts } from "../databases.js";
-import { describeWithSqlite } from "../support.js";
 
 const numbers = (count: number) => Array.from({ length: count }, (_, number) => String(number));
 const PROGRAM = {
@@ -18,7 +17,7 @@ const PROGRAM = {
   },
 };
 
-describeWithSqlite("many due timers of openDatabase", () => {
+describe("many due timers of openDatabase", () => {
   afterEach(() => jest.restoreAllMocks());
 
   it("fire in the order of their times while the leadership is handed on", async () => {

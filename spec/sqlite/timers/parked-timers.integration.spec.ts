@@ -2,7 +2,6 @@ import type { TransactionContext } from "../../../lib/open/sqlite/index.js";
 import { openTestDatabases } from "../../../lib/testing/index.js";
 import { add, NOTES, texts } from "../databases.js";
 import { clusters } from "../members.js";
-import { describeWithSqlite } from "../support.js";
 
 const { warnings } = clusters();
 let failedAt: number[] = [];
@@ -26,7 +25,7 @@ const BUGGY = {
 };
 const PROGRAM = { migrations: [NOTES], transactions: BUGGY };
 
-describeWithSqlite("a database's timer whose exception looks like a bug", () => {
+describe("a database's timer whose exception looks like a bug", () => {
   it("waits, holds up no other, and fires once a single member has the right code, as a will does", async () => {
     await using test = await openTestDatabases(PROGRAM);
     const codesOf = () => test.members.map(({ metrics }) => metrics.value.problems.map(({ code }) => code));

@@ -9,7 +9,6 @@ import { openTestDatabases, openTestStores } from "../../../lib/testing/index.js
 import { Dice } from "../../../lib/testing/simulation/plan.js";
 import { shrink } from "../disk/support.js";
 import { clockAhead, clusters, dropLog, until } from "../members.js";
-import { describeWithSqlite } from "../support.js";
 import { add, NOTES, texts } from "../databases.js";
 import { long } from "../../support/long.js";
 
@@ -36,7 +35,7 @@ const PROGRAM = {
   },
 };
 
-describeWithSqlite("what a database remembers of its timers", () => {
+describe("what a database remembers of its timers", () => {
   const cluster = clusters();
   afterEach(() => jest.restoreAllMocks());
 

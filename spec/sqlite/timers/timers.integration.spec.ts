@@ -6,7 +6,6 @@ import { openTestDatabases } from "../../../lib/testing/index.js";
 import { long } from "../../support/long.js";
 import { recorded } from "../../support/recorded.js";
 import { clusters } from "../members.js";
-import { describeWithSqlite } from "../support.js";
 import { add, execute, NOTES, texts } from "../databases.js";
 
 type Action = readonly [string, ...unknown[]];
@@ -28,7 +27,7 @@ const transactions = {
 };
 const PROGRAM = { migrations: [NOTES], transactions };
 
-describeWithSqlite("the timers of openDatabase", () => {
+describe("the timers of openDatabase", () => {
   const { warnings } = clusters();
   afterEach(() => jest.restoreAllMocks());
 

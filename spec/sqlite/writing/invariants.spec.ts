@@ -7,7 +7,7 @@ import { WorkQueue } from "../../../lib/sqlite/writing/work-queue.js";
 import { SqliteMachine } from "../../../lib/sqlite/machine.js";
 import { long } from "../../support/long.js";
 import { clusters } from "../members.js";
-import { describeWithSqlite, scratchDirectories } from "../support.js";
+import { scratchDirectories } from "../support.js";
 import { failureOf, PROGRAM, texts } from "../databases.js";
 import { VirtualDatabases } from "../virtual-databases.js";
 
@@ -26,7 +26,7 @@ function expectBroken(fault: unknown, operation: string, message: string): void 
 
 afterEach(() => jest.restoreAllMocks());
 
-describeWithSqlite("a broken invariant of openDatabase", () => {
+describe("a broken invariant of openDatabase", () => {
   const emptyDirectory = scratchDirectories();
   let cluster: VirtualDatabases<typeof transactions>;
   let leader: (typeof cluster.members)[number];
@@ -91,7 +91,7 @@ describeWithSqlite("a broken invariant of openDatabase", () => {
   });
 });
 
-long(describeWithSqlite)("a broken invariant in the application's thread", () => {
+long(describe)("a broken invariant in the application's thread", () => {
   const cluster = clusters();
 
   it("stops the node's own thread too, and the member starts again with its rows", async () => {

@@ -1,9 +1,8 @@
 import { EncodingError } from "../../../lib/index.js";
 import type { Context } from "../../../lib/open/sqlite/index.js";
 import { openTestDatabases } from "../../../lib/testing/index.js";
-import { itWithSqlite } from "../support.js";
 
-itWithSqlite("a transaction with more than a million parts is told to split, and a smaller one works", async () => {
+it("a transaction with more than a million parts is told to split, and a smaller one works", async () => {
   await using cluster = await openTestDatabases({
     ids: ["a"],
     node: { compare: false, requestTimeoutMs: 300_000 },

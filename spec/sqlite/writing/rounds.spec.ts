@@ -17,7 +17,7 @@ import { defined } from "../../support/defined.js";
 import { long } from "../../support/long.js";
 import { recorded } from "../../support/recorded.js";
 import { clusters, PATIENT } from "../members.js";
-import { describeWithSqlite, scratchDirectories } from "../support.js";
+import { scratchDirectories } from "../support.js";
 import { add, failureOf, NOTES, PROGRAM, texts } from "../databases.js";
 
 const upTo = (length: number) => Array.from({ length }, (_, at) => at + 1);
@@ -45,7 +45,7 @@ async function withEmptyLine<Db extends { migrate(version: number): Promise<void
   return test.leader();
 }
 
-describeWithSqlite("the rounds of openDatabase", () => {
+describe("the rounds of openDatabase", () => {
   const [cluster, emptyDirectory] = [clusters(), scratchDirectories()];
 
   long(it)("let the calls of three members take effect once each, in the order of each member", async () => {

@@ -6,7 +6,7 @@ import { loadDriver } from "../../../lib/sqlite/base/driver.js";
 import type { EffectEntry } from "../../../lib/sqlite/entries/effects.js";
 import { SqliteMachine } from "../../../lib/sqlite/machine.js";
 import { VirtualClock } from "../../../lib/testing/index.js";
-import { describeWithSqlite, scratchDirectories } from "../support.js";
+import { scratchDirectories } from "../support.js";
 import { add, execute, NOTES, texts } from "../databases.js";
 
 const LARGEST = "9223372036854775807";
@@ -32,7 +32,7 @@ const transactions = {
   },
 };
 
-describeWithSqlite("a busy member", () => {
+describe("a busy member", () => {
   const emptyDirectory = scratchDirectories();
   let machine: SqliteMachine;
   let index = 0;

@@ -5,10 +5,9 @@ import { SlowWork } from "../../../lib/sqlite/writing/slow-work.js";
 import { Trial, type Tried } from "../../../lib/sqlite/writing/trial/trial.js";
 import { WriterLine } from "../../../lib/sqlite/writing/writer-line.js";
 import { openTestDatabases } from "../../../lib/testing/index.js";
-import { describeWithSqlite } from "../support.js";
 import { NOTES, PROGRAM } from "../databases.js";
 
-describeWithSqlite("a migration beside two members that write", () => {
+describe("a migration beside two members that write", () => {
   afterEach(() => jest.restoreAllMocks());
 
   it("is tried once", async () => {
@@ -24,7 +23,7 @@ describeWithSqlite("a migration beside two members that write", () => {
   });
 });
 
-describeWithSqlite("a timer", () => {
+describe("a timer", () => {
   afterEach(() => jest.restoreAllMocks());
 
   it("counts as slow or fast under the name of its transaction", async () => {

@@ -5,11 +5,11 @@ import { Rounds } from "../../../lib/sqlite/writing/rounds.js";
 import { Trial } from "../../../lib/sqlite/writing/trial/trial.js";
 import { TestClients } from "../../../lib/testing/test-clients.js";
 import { defined } from "../../support/defined.js";
-import { describeWithSqlite, scratchDirectories } from "../support.js";
+import { scratchDirectories } from "../support.js";
 import { add, failureOf, NOTES, texts } from "../databases.js";
 import { VirtualDatabases } from "../virtual-databases.js";
 
-describeWithSqlite("a slow transaction", () => {
+describe("a slow transaction", () => {
   const emptyDirectory = scratchDirectories();
   const transactions = {
     add,

@@ -1,14 +1,14 @@
 import { pause } from "../../../lib/base/waits.js";
 import { Speculation } from "../../../lib/sqlite/writing/speculation.js";
 import { defined } from "../../support/defined.js";
-import { describeWithSqlite, scratchDirectories } from "../support.js";
+import { scratchDirectories } from "../support.js";
 import { PROGRAM } from "../databases.js";
 import { VirtualDatabases } from "../virtual-databases.js";
 
 /** Each message takes 1 ms, and nothing else takes any time. */
 const ROUND_MS = { ofLeader: 2, ofFollower: 4 };
 
-describeWithSqlite("the waits of openDatabase", () => {
+describe("the waits of openDatabase", () => {
   const emptyDirectory = scratchDirectories();
   let cluster: VirtualDatabases<typeof PROGRAM.transactions>;
 

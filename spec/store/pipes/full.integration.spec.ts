@@ -11,7 +11,6 @@ import { storeHandler } from "../../../lib/ops/http/index.js";
 import { connect } from "../../../lib/remote/client/index.js";
 import { requireCoordinationService } from "../../../lib/store/coordination/coordination-service.js";
 import { openTestDatabases } from "../../../lib/testing/index.js";
-import { describeWithSqlite } from "../../sqlite/support.js";
 import { defined } from "../../support/defined.js";
 import { authorize, listen, TOKENS } from "../../support/served-store.js";
 import { catchWarnings } from "../../support/warnings.js";
@@ -406,7 +405,7 @@ describeKinds("the consumer of a full pipe", (kind) => {
   });
 });
 
-describeWithSqlite("a full pipe of a database", () => {
+describe("a full pipe of a database", () => {
   const PROGRAM = {
     migrations: ["CREATE TABLE outbox (id INTEGER PRIMARY KEY, body TEXT); CREATE TABLE notes (text TEXT)"],
     transactions: {

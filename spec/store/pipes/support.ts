@@ -3,7 +3,6 @@ import { type PipeOptions, type PipedTransition, pipeTransitions, type ReducerCo
 import type { TransactionContext } from "../../../lib/open/sqlite/index.js";
 import type { ReplicatedStore } from "../../../lib/store/store.js";
 import { openTestDatabases, openTestStores, type TestStores } from "../../../lib/testing/index.js";
-import { describeWithSqlite } from "../../sqlite/support.js";
 
 export type Action = readonly ["add" | "refuse" | "later" | "bequeath", string];
 export type Value = PipedTransition<Action, unknown, boolean>;
@@ -42,7 +41,7 @@ export const DATABASE = {
 
 export function describeKinds(name: string, defineTests: (kind: Kind) => void) {
   describe(`${name} of a reducer`, () => defineTests("reducer"));
-  describeWithSqlite(`${name} of a database`, () => defineTests("database"));
+  describe(`${name} of a database`, () => defineTests("database"));
 }
 
 /** The store has had one action, so a database has had its migration. */

@@ -6,7 +6,6 @@ import { RunningCommand } from "../../support/rxraft-command.js";
 import { SEED } from "../../support/seed.js";
 import { transpile, type Transpiled } from "../../support/transpile.js";
 import type { ChaosReport } from "./report.js";
-import { describeWithSqlite } from "../../sqlite/support.js";
 
 /** Long enough for the slowest machine. The tests assert no durations. */
 const BOUND_MS = 400_000;
@@ -17,7 +16,7 @@ const VERIFIED_OF_SQLITE = [
   /^SQLite: the pipe delivered exactly these rows in order/,
 ].map((pattern) => expect.stringMatching(pattern) as string);
 
-describeWithSqlite("npm run chaos", () => {
+describe("npm run chaos", () => {
   let built: Transpiled;
   let data: string;
   const running = new Set<ChildProcess>();

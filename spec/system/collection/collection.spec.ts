@@ -12,7 +12,6 @@ import {
 import { storeHandler } from "../../../lib/ops/http/index.js";
 import { connect } from "../../../lib/remote/client/index.js";
 import { openTestDatabases } from "../../../lib/testing/index.js";
-import { describeWithSqlite } from "../../sqlite/support.js";
 import { eventually } from "../../support/eventually.js";
 import { long, longUnless } from "../../support/long.js";
 import { listen } from "../../support/served-store.js";
@@ -22,7 +21,7 @@ import { type Thing, Things } from "./things.js";
 
 describe(PLAIN_NODE.name, () => ofEveryKind(PLAIN_NODE));
 describe(REDUCER.name, () => [ofEveryKind, ofStores].forEach((define) => define(REDUCER)));
-describeWithSqlite(DATABASE.name, () => [ofEveryKind, ofStores].forEach((define) => define(DATABASE)));
+describe(DATABASE.name, () => [ofEveryKind, ofStores].forEach((define) => define(DATABASE)));
 
 /** The rows of a database are not in memory. */
 function statesOf(kind: Kind): Thing[] {
@@ -202,7 +201,7 @@ function ofStores(kind: Kind): void {
   );
 }
 
-describeWithSqlite("a database frees its keys before it restores those of the leader, while a call waits", () => {
+describe("a database frees its keys before it restores those of the leader, while a call waits", () => {
   test.each(["write", "refuse"] as const)("with a transaction that would %s", async (name) => {
     using things = new Things();
     let trials = 0;

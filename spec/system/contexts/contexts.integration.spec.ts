@@ -2,7 +2,6 @@
 import { clients, operators } from "./http-stories.js";
 import { databases, jobs, plainNodes, reducers } from "./member-stories.js";
 import { NOBODY, Visitors } from "./visitors.js";
-import { describeWithSqlite } from "../../sqlite/support.js";
 
 const STREAMS = [
   "events",
@@ -78,7 +77,7 @@ const SHARED = [
 /** These run for a call, and again when its entry is applied. */
 const BOTH = ["commandCodec", "versionOf"];
 
-describeWithSqlite("with concurrent visitors, and stores that a visitor has opened,", () => {
+describe("with concurrent visitors, and stores that a visitor has opened,", () => {
   const visitors = new Visitors();
   beforeAll(async () => {
     for (const story of [plainNodes, reducers, databases, jobs, clients, operators])

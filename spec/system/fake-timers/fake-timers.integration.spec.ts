@@ -3,7 +3,7 @@ import { once } from "node:events";
 import { createServer } from "node:net";
 import { promisify } from "node:util";
 import { openRaftNode } from "../../../lib/index.js";
-import { describeWithSqlite, scratchDirectories } from "../../sqlite/support.js";
+import { scratchDirectories } from "../../sqlite/support.js";
 import { ListMachine } from "../../support/list-machine.js";
 import { long, longUnless } from "../../support/long.js";
 import { reservePorts } from "../../support/ports.js";
@@ -20,7 +20,7 @@ async function outputOf(script: string, ...args: string[]): Promise<string> {
     .stdout;
 }
 
-describeWithSqlite("a large member with a dataDir", () => {
+describe("a large member with a dataDir", () => {
   const LIVED = { count: ITEMS + 2, isBackupCurrent: true };
   const kinds = Object.keys(KINDS) as Kind[];
 

@@ -5,7 +5,6 @@
 import type { MembersReport } from "../../../lib/ops/http/member-report.js";
 import { useCopyOf } from "../../package/examples/copy.js";
 import { everyTenth, Webhook } from "../../sqlite/orders-webhook.js";
-import { describeWithSqlite } from "../../sqlite/support.js";
 import { defined } from "../../support/defined.js";
 import { describeWith } from "../../support/programs.js";
 import { needing } from "../../support/skipping.js";
@@ -43,7 +42,7 @@ describeWith("HAProxy", "the life of a service", () => {
     await takeSteps(new ReducerSteps(...parts), REDUCER_STEPS, parts);
   });
 
-  describeWithSqlite("with a database", () => {
+  describe("with a database", () => {
     it("loses nothing to mistakes with directories, on SQLite", () => makeMistakes("SQLite"));
     it("loses nothing and keeps every feature working, on SQLite", () => live("SQLite"));
     it("loses only the skipped value when its webhook is stuck", async () => {

@@ -1,4 +1,3 @@
-import { describeWithSqlite } from "../../sqlite/support.js";
 import { long } from "../../support/long.js";
 import { withMutant } from "../../support/mutated-module.js";
 import { mutated } from "../mutants/find-failure.js";
@@ -61,7 +60,7 @@ const MUTANTS: Record<Name, readonly Edit[]> = {
 };
 
 for (const name of Object.keys(CASES) as Name[])
-  (name.startsWith("a database") ? describeWithSqlite : describe)(name, () => {
+  describe(name, () => {
     const mutants = MUTANTS[name].map(([file, find, replace]) => ({ file, find, edits: [[find, replace]] as const }));
 
     test("holds", async () => {

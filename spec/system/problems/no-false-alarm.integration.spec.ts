@@ -10,7 +10,6 @@ import {
   toAlerts,
 } from "../../../lib/index.js";
 import { openTestDatabases, openTestStores } from "../../../lib/testing/index.js";
-import { itWithSqlite } from "../../sqlite/support.js";
 import { defined } from "../../support/defined.js";
 import { long } from "../../support/long.js";
 import { marbles } from "../../support/marbles.js";
@@ -44,8 +43,7 @@ const STORES = {
   },
 };
 
-long(describe.each(Object.entries(STORES)))("with %s", (kind, open) => {
-  const test = kind === "SQLite" ? itWithSqlite : it;
+long(describe.each(Object.entries(STORES)))("with %s", (_, open) => {
   test("a first start, a rolling release and an idle day raise no critical problem, and leave none behind", async () => {
     const folded = new Map<string, RaftMetrics>();
     const raised = new Set<string>();

@@ -1,6 +1,5 @@
 import { CODES, type ProblemCode, RULES } from "../../../lib/events/problems/rules.js";
 import { withReason } from "../../../lib/events/problems/unreachable.js";
-import { itWithSqlite } from "../../sqlite/support.js";
 import { defined } from "../../support/defined.js";
 import { APPLICATION_CASES } from "./application-cases.js";
 import type { Cases, Member } from "./case.js";
@@ -39,7 +38,6 @@ const metricsOf = (members: readonly Member[]) =>
   members.map((each) => ("metrics" in each ? each.metrics.value : each));
 
 describe.each(CODES.filter((code) => code !== "clusterUnavailable"))("%s", (code) => {
-  const test = WITH_SQLITE.includes(code) ? itWithSqlite : it;
   test("shows in the metrics, the gauge, status and the headline, and its next step ends it", async () => {
     const steps: string[] = [];
     await CASES[code]({

@@ -1,6 +1,5 @@
 import { spawnSync, type SpawnSyncReturns } from "node:child_process";
 import { readFileSync } from "node:fs";
-import { describeWithSqlite } from "../../sqlite/support.js";
 import { defined } from "../../support/defined.js";
 import { SEED } from "../../support/seed.js";
 import { transpile, type Transpiled } from "../../support/transpile.js";
@@ -15,7 +14,7 @@ const SEEDS = Array.from({ length: 30 }, (_, at) => 1_000 * SEED + at).filter(
   (seed) => simulationOf({ simulation: null }, seed) === "sqlite",
 );
 
-describeWithSqlite("npm run simulate fails within 30 seeds, and prints a command that fails alike,", () => {
+describe("npm run simulate fails within 30 seeds, and prints a command that fails alike,", () => {
   it.each(SQLITE_MUTANTS.map((mutant) => [mutant.name, mutant] as const))(
     "if %s",
     (_, { file, anchor, code, verdict }) => {

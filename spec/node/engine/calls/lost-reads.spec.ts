@@ -1,7 +1,6 @@
 import { type PeerMessage, TimeoutError } from "../../../../lib/index.js";
 import { openTestDatabases, openTestStores } from "../../../../lib/testing/index.js";
 import type { Interception, MemoryNetwork } from "../../../../lib/node/transport/memory.js";
-import { describeWithSqlite } from "../../../sqlite/support.js";
 import { defined } from "../../../support/defined.js";
 import { outcomeOf } from "../../../support/memory-cluster.js";
 import { ThreadedCluster } from "../../../support/threaded-cluster.js";
@@ -78,7 +77,7 @@ test("a store on a follower answers a read whose request is lost", async () => {
   expect(requests).toHaveLength(2);
 });
 
-describeWithSqlite("a database on a follower", () => {
+describe("a database on a follower", () => {
   it("answers a query whose request is lost", async () => {
     await using cluster = await openTestDatabases({ migrations: [""], transactions: {}, queries: { one: () => 1 } });
     const leader = await cluster.leader();
