@@ -11,7 +11,7 @@
  */
 import { createServer, type IncomingMessage } from "node:http";
 import { pino } from "pino";
-import { collectDefaultMetrics, Registry } from "prom-client";
+import { collectDefaultMetrics, Registry } from "@prometheus-io/client";
 import { describeEvent, openReplicated, severityOf } from "rxraft";
 import { registerMetrics } from "rxraft/prometheus";
 

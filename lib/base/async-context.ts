@@ -31,7 +31,7 @@ export function withoutContext<T>(work: () => T): T {
   return emptyContext().runInAsyncScope(work);
 }
 
-/** Each is a copy, because before Node.js 24, `run` and `enterWith` of a storage write to the context that is running. */
+/** Each is a copy, because with `--no-async-context-frame`, `run` and `enterWith` write to the context that is running. */
 export function emptyContext(): AsyncContext {
   return ROOT_CONTEXT.runInAsyncScope(currentContext);
 }

@@ -1,4 +1,4 @@
-/** Base64 for Node.js and for browsers. `btoa` and `atob` are slow in Node.js 20, and browsers have no `Buffer`. */
+/** Base64 for Node.js and for browsers. `Buffer` is the fastest, but browsers have none. */
 
 /** `String.fromCharCode` takes its characters as arguments, whose number is limited. */
 const SLICE_BYTES = 8 << 10;

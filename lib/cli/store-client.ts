@@ -18,7 +18,7 @@ export async function connectTo(cluster: ClusterClient, signal: AbortSignal): Pr
   const { http, timeoutMs } = cluster.options;
   const caller = { id: newSecret(secureRandom), owner: `${hostname()} ${process.pid}` };
   const { endpoints, path } = await storesOf(cluster);
-  const open: OpenRequest = (url, options) => openRequest(url, { ...options, agent: false }, http.credentials);
+  const open: OpenRequest = (url, options) => openRequest(url, options, http.credentials);
   const links = endpoints.map((endpoint) => {
     const url = cluster.urlOf(endpoint, path);
     return checkedLink(new HttpLink(url, caller, open), endpoint, cluster);

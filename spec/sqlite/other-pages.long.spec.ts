@@ -18,7 +18,7 @@ describe("a reader of the manual", () => {
     const blocks = blocksIn("docs/guides/testing.md");
     const [program, output] = blocks.slice(blocks.findIndex(needsDriver));
     const script = join(dirname(build()), "test.mjs");
-    writeFileSync(script, transformSync(defined(program).code, { loader: "ts", target: "node20" }).code);
+    writeFileSync(script, transformSync(defined(program).code, { loader: "ts" }).code);
     expect(execFileSync(process.execPath, [script], { encoding: "utf8" }).trimEnd()).toBe(defined(output).code);
   });
 

@@ -16,6 +16,8 @@ import { defined } from "./defined.js";
 const ROOT = resolve(__dirname, "../..");
 /** Inside `node_modules`, so that imports of packages resolve as usual. */
 const CACHE = join(ROOT, "node_modules/.cache/rxraft-spec");
+/** For the one file that the package has only as CommonJS. */
+const DEFINE_REQUIRE = 'const require = process.getBuiltinModule("node:module").createRequire(import.meta.url);';
 
 /** JavaScript that a child process or a worker thread can run, made from TypeScript sources. */
 export interface Transpiled {
@@ -108,7 +110,8 @@ function writeAtomically(file: string, text: string, modifiedAt = new Date()): v
 function javaScriptFrom(source: string, text: string): string {
   const tsconfigRaw = readFileSync(join(ROOT, "tsconfig.json"), "utf8");
   // Docstrings must go, because `importsOf` would find the imports in their examples.
-  const { code } = transformSync(text, { sourcefile: source, loader: "ts", target: "node20", tsconfigRaw });
+  const banner = source.endsWith("prometheus-clients.ts") ? DEFINE_REQUIRE : "";
+  const { code } = transformSync(text, { sourcefile: source, loader: "ts", banner, tsconfigRaw });
   return code.replaceAll(/^ +\/\*\*\s[^]*?\*\//gm, "");
 }
 

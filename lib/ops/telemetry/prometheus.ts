@@ -1,12 +1,12 @@
 /**
- * Adds node metrics to a `prom-client` registry. You must install `prom-client` yourself.
+ * Adds node metrics to a registry of `@prometheus-io/client`, or of `prom-client`. You must install one of them yourself.
  *
  * @module rxraft/prometheus
  */
-import { Counter, Gauge, Histogram, register, type Registry, type RegistryContentType } from "prom-client";
+import type { Counter, Gauge, Histogram, Registry } from "@prometheus-io/client";
 import { Subscription } from "rxjs";
 import { refuseUnknownOptions, refuseWithout } from "../../base/check.js";
-import { ConfigError } from "../../base/errors.js";
+import { ConfigError, messageOf } from "../../base/errors.js";
 import {
   BUCKET_SECONDS,
   HISTOGRAMS,
@@ -20,12 +20,20 @@ import {
   READINGS,
   recordDurations,
 } from "./instruments.js";
+import { loadClients, type PrometheusClient } from "./prometheus-clients.js";
 
 export type { Measured, MeasuredNode };
 
+/** A `Registry` of either package. This type imports neither, because a program needs only one of them. */
+export interface PrometheusRegistry {
+  registerMetric(metric: never): void;
+  getSingleMetric(name: string): unknown;
+  removeSingleMetric(name: string): void;
+}
+
 export interface PrometheusOptions {
-  /** Default: the global registry of `prom-client`. */
-  readonly registry?: Registry<RegistryContentType>;
+  /** Default: the global registry of the installed package. If both packages are installed, both get the metrics. */
+  readonly registry?: PrometheusRegistry;
   /**
    * More labels for the node's series, for example to distinguish two clusters in one process. All nodes of a registry
    * need the same label names. Default: none.
@@ -40,7 +48,8 @@ export interface PrometheusOptions {
  * the series of its calls, its connection, its own locks and its jobs, with its name as `node_id`.
  *
  * @returns a subscription that removes the node's series when you unsubscribe.
- * @throws {ConfigError} if an option is wrong, or if the registry already has a live node with the same id and labels.
+ * @throws {ConfigError} if an option is wrong, if neither package is installed, or if the registry already has a live
+ * node with the same id and labels.
  * @example
  * registerMetrics(store, { registry });
  */
@@ -48,13 +57,46 @@ export function registerMetrics(source: Measured, options: PrometheusOptions = {
   const node = measuredNode(source);
   if ("registerMetric" in Object(options)) refuse("options", "a registry", "an object such as { registry }");
   refuseUnknownOptions(options, ["registry", "labels"]);
-  const { registry = register, labels = {} } = options;
-  refuseWithout("getSingleMetric", "registry", registry, "a Registry of prom-client");
-  const names = Object.keys(labels).sort();
-  if (names.some((name) => !/^[a-z]\w*$/i.test(name) || OWN_LABELS.includes(name)))
+  const { registry, labels = {} } = options;
+  if (registry !== undefined) refuseWithout("getSingleMetric", "registry", registry, A_REGISTRY);
+  if (Object.keys(labels).some((name) => !/^[a-z]\w*$/i.test(name) || OWN_LABELS.includes(name)))
     refuse("labels", labels, `names of letters, digits and "_", other than ${OWN_LABELS.join(", ")}`);
+
+  const clients = installedClients();
+  if (registry !== undefined) {
+    const client = clients.find((each) => registry instanceof each.Registry) ?? clients[0];
+    return addNode(client, registry as Registry, node, labels);
+  }
+  // One of two packages may be only a dependency's, and nothing shows which registry the application serves.
+  const subscription = new Subscription();
+  try {
+    for (const client of clients) subscription.add(addNode(client, client.register, node, labels));
+  } catch (error) {
+    subscription.unsubscribe();
+    throw error;
+  }
+  return subscription;
+}
+
+const A_REGISTRY = "a Registry of @prometheus-io/client or prom-client";
+
+function installedClients(): readonly [PrometheusClient, ...PrometheusClient[]] {
+  const { clients, errors } = loadClients();
+  const [first, ...others] = clients;
+  if (first !== undefined) return [first, ...others];
+  const reasons = errors.map((error) => messageOf(error).split("\n")[0]).join("; ");
+  refuse("the Prometheus client", undefined, `a package that loads (${reasons}); run \`npm install @prometheus-io/client\``);
+}
+
+function addNode(
+  client: PrometheusClient,
+  registry: Registry,
+  node: ReadNode,
+  labels: Readonly<Record<string, string>>,
+): Subscription {
+  const names = Object.keys(labels).sort();
   const known = registry.getSingleMetric("rxraft_running") as { [OWNER]?: SharedMetrics } | undefined;
-  const shared = known?.[OWNER] ?? new SharedMetrics(registry, names);
+  const shared = known?.[OWNER] ?? new SharedMetrics(client, registry, names);
   if (names.join() !== shared.extraLabels.join())
     refuse("labels", labels, `the same names as the registry's other nodes: [${shared.extraLabels.join(", ")}]`);
   return shared.add(node, { node_id: node.id, ...labels });
@@ -85,7 +127,8 @@ class SharedMetrics {
   private readonly labelNames: readonly string[];
 
   constructor(
-    private readonly registry: Registry<RegistryContentType>,
+    private readonly client: PrometheusClient,
+    private readonly registry: Registry,
     readonly extraLabels: readonly string[],
   ) {
     const labelNames = ["node_id", ...extraLabels];
@@ -93,7 +136,7 @@ class SharedMetrics {
     for (const reading of READINGS) this.metrics.set(prometheusName(reading), this.metricOf(reading));
     for (const each of HISTOGRAMS) {
       const settings = { name: prometheusName(each), help: each.help, labelNames, buckets: [...BUCKET_SECONDS] };
-      this.metrics.set(settings.name, new Histogram({ ...settings, registers: [] }));
+      this.metrics.set(settings.name, new client.Histogram({ ...settings, registers: [] }));
     }
     for (const metric of this.metrics.values()) registry.registerMetric(Object.assign(metric, { [OWNER]: this }));
   }
@@ -120,14 +163,14 @@ class SharedMetrics {
     if (this.members.get(key) !== member) return; // a new node has taken over the series
     this.members.delete(key);
     for (const [name, metric] of this.metrics) {
-      if (metric instanceof Histogram) metric.remove(member.labels);
+      if (metric instanceof this.client.Histogram) metric.remove(member.labels);
       if (this.members.size === 0 && this.registry.getSingleMetric(name) === metric)
         this.registry.removeSingleMetric(name);
     }
   }
 
   private metricOf(reading: Reading): Gauge | Counter {
-    const metric: Gauge | Counter = new (reading.type === "gauge" ? Gauge : Counter)({
+    const metric: Gauge | Counter = new (reading.type === "gauge" ? this.client.Gauge : this.client.Counter)({
       name: prometheusName(reading),
       help: reading.help,
       labelNames: [...new Set(this.labelNames.concat(reading.label ?? [], Object.keys(reading.derivedLabels ?? {})))],

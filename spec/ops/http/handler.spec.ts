@@ -2,7 +2,7 @@ import { once } from "node:events";
 import { createServer, type Server } from "node:http";
 import type { AddressInfo } from "node:net";
 import { text } from "node:stream/consumers";
-import { Counter, Registry } from "prom-client";
+import { Counter, Registry } from "@prometheus-io/client";
 import { NO_CONFIGURATION } from "../../../lib/core/configuration.js";
 import { configurationOf } from "../../../lib/core/configuration.js";
 import type { StreamItem } from "../../../lib/index.js";

@@ -1,6 +1,6 @@
 import { spawnSync } from "node:child_process";
 import { existsSync, readFileSync } from "node:fs";
-import { Registry } from "prom-client";
+import { Registry } from "@prometheus-io/client";
 import { ConfigError, NotLeaderError, severityOf, whileHolding } from "../../../lib/index.js";
 import { HttpService } from "../../../lib/cli/kv-service/http.js";
 import { Quota } from "../../../lib/cli/kv-service/quota.js";

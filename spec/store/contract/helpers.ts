@@ -1,7 +1,7 @@
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { Registry } from "prom-client";
+import { Registry } from "@prometheus-io/client";
 import { filter, firstValueFrom, lastValueFrom, of, toArray } from "rxjs";
 import * as rx from "../../../lib/index.js";
 import { opsHandler, storeHandler } from "../../../lib/ops/http/index.js";

@@ -58,7 +58,7 @@ function addOwnOrders(folder: string): void {
 
 function useReducer(folder: string, version: number): void {
   const source = readFileSync(join(__dirname, "table-orders.ts"), "utf8").replace("../../../lib/index.js", "rxraft");
-  writeFileSync(join(folder, "orders.js"), transformSync(source, { loader: "ts", target: "node20" }).code);
+  writeFileSync(join(folder, "orders.js"), transformSync(source, { loader: "ts" }).code);
   const isCareless = version === CARELESS_RELEASE;
   const database = `
     import { openReplicated } from "rxraft";

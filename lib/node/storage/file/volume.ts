@@ -18,7 +18,7 @@ export type Volume = Readonly<Record<"freeBytes" | "totalBytes", number>>;
 type Room = Pick<StorageUsage, "freeBytes" | "marginBytes">;
 
 /**
- * Null if the file system doesn't tell. The counts are in units of `frsize`, which older versions of Node.js omit. `bsize`
+ * Null if the file system doesn't tell. The counts are in units of `frsize`, which some runtimes omit. `bsize`
  * is usually equal, but 256 times as large on the mounts of Docker Desktop.
  */
 export function volumeFrom({ blocks, bavail, bsize, frsize = 0 }: StatsFs & { frsize?: number }): Volume | null {

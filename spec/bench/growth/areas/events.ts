@@ -100,7 +100,7 @@ async function watch(rig: Rig, size: number): Promise<void> {
 }
 
 async function prometheus(rig: Rig, size: number): Promise<void> {
-  const { Registry } = await import("prom-client");
+  const { Registry } = await import("@prometheus-io/client");
   const registry = new Registry();
   const { cluster, store } = await openStores(rig, { ...COUNTER, ids: range(size).map((at) => `m${at}`) });
   for (const member of cluster.members) rig.library.prometheus.registerMetrics(member, { registry });
@@ -110,7 +110,7 @@ async function prometheus(rig: Rig, size: number): Promise<void> {
 }
 
 async function callCounts(rig: Rig, size: number): Promise<void> {
-  const { Registry } = await import("prom-client");
+  const { Registry } = await import("@prometheus-io/client");
   const registry = new Registry();
   const { cluster, store } = await openStores(rig, COUNTER);
   const client = await cluster.connect();

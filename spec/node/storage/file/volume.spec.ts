@@ -8,7 +8,7 @@ afterEach(() => jest.restoreAllMocks());
 
 it.each([
   ["frsize, as on a mount of Docker Desktop", { bsize: MIB, frsize: 4_096 }],
-  ["bsize, if Node.js has no frsize", { bsize: 4_096 }],
+  ["bsize, if the runtime has no frsize", { bsize: 4_096 }],
   ["bsize, if the file system leaves frsize at 0", { bsize: 4_096, frsize: 0 }],
 ])("the blocks of a volume have the size %s", async (_, sizes) => {
   answer({ ...sizes, blocks: 262_144, bavail: 25_600 });
