@@ -2,7 +2,7 @@
  * An HTTP service of three processes that needs no database, and never books a seat twice. Start it three times, with
  * the NODE_ID a, b and c. Each process takes bookings:
  *
- *   NODE_ID=a npx tsx examples/booking-service.ts
+ *   NODE_ID=a node examples/booking-service.ts
  *   curl -X POST 'http://127.0.0.1:8201/book?seats=2'
  *
  * Prints:

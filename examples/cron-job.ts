@@ -5,7 +5,7 @@
  * Only the parent opens the SQLite file. node-sqlite3-wasm locks the file with a directory that stays after `kill -9`,
  * and a new leader could not tell whether the owner of the lock is dead or only paused.
  *
- *   npx tsx examples/cron-job.ts
+ *   node examples/cron-job.ts
  *
  * Prints:
  *   … is killed while its report for … is on the way

@@ -2,7 +2,7 @@
  * Feature flags with Fastify. Start it three times, with the NODE_ID a, b and c, and open the pages of two processes.
  * A change on one page shows on the other page at once. Put your own login in front of `PUT /flags`.
  *
- *   NODE_ID=a npx tsx examples/feature-flags.ts
+ *   NODE_ID=a node examples/feature-flags.ts
  *   curl -X PUT http://127.0.0.1:8401/flags/dark-mode --json '{"isOn":true}'
  *   curl http://127.0.0.1:8401/raft/readyz
  *

@@ -2,7 +2,7 @@
  * Monitoring with Prometheus and pino. Start it three times, with the NODE_ID a, b and c. Each process counts visits,
  * serves its metrics, and logs its node's events to stderr. `monitoring/` has the files for Prometheus and Grafana.
  *
- *   NODE_ID=a npx tsx examples/monitoring.ts
+ *   NODE_ID=a node examples/monitoring.ts
  *   curl -X POST http://127.0.0.1:8601/visits
  *   prometheus --config.file examples/monitoring/prometheus.yml
  *

@@ -1,8 +1,9 @@
 /**
  * A NestJS module that provides a replicated store, runs a nightly job, serves health and metrics under /raft, and stops
- * with the application. A service lists three peers; this program has one.
+ * with the application. A service lists three peers; this program has one. Node.js can't run decorators, so esbuild
+ * compiles them here; in your project, `nest start` does.
  *
- *   npx tsx --tsconfig examples/tsconfig.nest.json examples/nest-module.ts
+ *   npx esbuild examples/nest-module.ts --tsconfig-raw='{"compilerOptions":{"experimentalDecorators":true}}' | node
  *   curl -X POST http://127.0.0.1:8501/visits
  *   curl http://127.0.0.1:8501/raft/metrics
  *

@@ -2,7 +2,7 @@
  * Three plain Raft nodes that book seats, each with a reporter, a `scan` and the operators' routes. Start it three times,
  * with the NODE_ID a, b and c, and the same RXRAFT_SECRET and RXRAFT_TOKEN. docs/watch/plain-node.md goes on from there.
  *
- *   NODE_ID=a npx tsx examples/plain-node.ts
+ *   NODE_ID=a node examples/plain-node.ts
  *   curl -X POST http://127.0.0.1:8102/book/7
  *
  * Prints:

@@ -3,8 +3,8 @@
  * the outbox, and one writes each report.
  *
  *   export STORE_TOKEN=$(openssl rand -hex 16)
- *   npx tsx examples/autoscaled-job/member.ts &
- *   npx tsx examples/autoscaled-job/replica.ts &   # as often as you like
+ *   node examples/autoscaled-job/member.ts &
+ *   node examples/autoscaled-job/replica.ts &   # as often as you like
  *
  * After SIGTERM, another replica takes over at once. After `kill -9`, it does so when `ttlMs` is over.
  */
@@ -21,7 +21,7 @@ const jobs = [
   onSchedule(store, "* * * * * *", writeReport, { name: "report", anywhere: true, ttlMs }), // "0 3 * * *" is nightly
 ];
 
-for (const signal of ["SIGTERM", "SIGINT"]) process.on(signal, () => void shutDown()); // tsx may send a signal twice
+for (const signal of ["SIGTERM", "SIGINT"]) process.on(signal, () => void shutDown());
 
 /** Runs until `signal` aborts. Send the token with each write, so that your database can refuse a former holder. */
 async function workOffOutbox({ signal, fencingToken }: HoldingContext): Promise<void> {

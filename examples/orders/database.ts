@@ -3,10 +3,10 @@ import { fileURLToPath } from "node:url";
 import { drizzle } from "drizzle-orm/better-sqlite3";
 import { readMigrationFiles } from "drizzle-orm/migrator";
 import { openDatabase } from "rxraft/sqlite";
-import { queries, transactions } from "./orders.js";
-import { withPrepared } from "./prepared.js";
-import * as schema from "./schema.js";
-import { node } from "./settings.js";
+import { queries, transactions } from "./orders.ts";
+import { withPrepared } from "./prepared.ts";
+import * as schema from "./schema.ts";
+import { node } from "./settings.ts";
 
 const migrationsFolder = fileURLToPath(new URL("drizzle", import.meta.url));
 export const migrations = readMigrationFiles({ migrationsFolder }).map(({ sql }) => sql.join(""));

@@ -1,8 +1,8 @@
 /** Every process starts these jobs, and one at a time runs each. */
 import { concatMap, defer, from, groupBy, lastValueFrom, mergeMap, retry } from "rxjs";
 import { onSchedule, pipeTransitions } from "rxraft";
-import { db, migrations } from "./database.js";
-import type { Order } from "./schema.js";
+import { db, migrations } from "./database.ts";
+import type { Order } from "./schema.ts";
 
 export const purging = onSchedule(db, "0 3 * * *", () => db.run("purge"), { name: "purge" });
 

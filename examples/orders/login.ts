@@ -1,4 +1,4 @@
-import { GUEST } from "./schema.js";
+import { GUEST } from "./schema.ts";
 
 /**
  * Stands in for a login, and checks nothing: whoever sends `Authorization: Bearer ada` is ada. Replace it with a look-up

@@ -2,8 +2,8 @@
 import { randomUUID } from "node:crypto";
 import { and, eq, gt, lt, lte } from "drizzle-orm";
 import type { QueryContext, TransactionContext } from "rxraft/sqlite";
-import type { Orm } from "./prepared.js";
-import { GUEST, type Order, orders, tabs } from "./schema.js";
+import type { Orm } from "./prepared.ts";
+import { GUEST, type Order, orders, tabs } from "./schema.ts";
 
 type Writing = TransactionContext<Orm>;
 type Reading = QueryContext<Orm>;

@@ -1,8 +1,8 @@
 /// <reference lib="dom" />
 /** The page of server.ts: the newest orders and who is online, both live. */
 import { connect, type StoreOf } from "rxraft/client";
-import type { Order } from "./schema.js";
-import type { handler } from "./server.js";
+import type { Order } from "./schema.ts";
+import type { handler } from "./server.ts";
 
 const find = (selector: string) => document.querySelector(selector) as HTMLElement;
 const showProblem = (error: unknown) => find("[role=alert]").replaceChildren(String(error));

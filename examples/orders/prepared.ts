@@ -1,8 +1,8 @@
 /** Drizzle builds the SQL of a statement at each call, unless it is prepared. So the frequent ones are prepared here. */
 import { and, desc, eq, sql } from "drizzle-orm";
 import type { BetterSQLite3Database } from "drizzle-orm/better-sqlite3";
-import type * as schema from "./schema.js";
-import { orders } from "./schema.js";
+import type * as schema from "./schema.ts";
+import { orders } from "./schema.ts";
 
 export type Orm = ReturnType<typeof withPrepared>;
 

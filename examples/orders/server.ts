@@ -2,7 +2,7 @@
  * An orders service on a replicated SQLite. docs/guides/sqlite.md explains it, and examples/README.md starts three
  * members. This starts one:
  *
- *   npx tsx examples/orders/server.ts
+ *   node examples/orders/server.ts
  *   curl http://127.0.0.1:8501/orders --json '{"item":"teapot"}'
  *   curl http://127.0.0.1:8501/orders --json '{"item":"kettle"}' -H 'Authorization: Bearer ada'
  *
@@ -14,11 +14,11 @@ import { build, stop as stopBundler } from "esbuild";
 import Fastify from "fastify";
 import { AccessError, KeyReusedError, ProposalIndeterminateError, RaftError } from "rxraft";
 import { bearerTokens, opsHandler, storeHandler } from "rxraft/ops";
-import { db } from "./database.js";
-import { delivering, purging } from "./jobs.js";
-import { loginOf } from "./login.js";
-import { GUEST } from "./schema.js";
-import { ownUrl } from "./settings.js";
+import { db } from "./database.ts";
+import { delivering, purging } from "./jobs.ts";
+import { loginOf } from "./login.ts";
+import { GUEST } from "./schema.ts";
+import { ownUrl } from "./settings.ts";
 
 const MAX_TEXT = 200;
 const app = Fastify();
@@ -94,7 +94,7 @@ app.all("/store/*", handler).all("/raft", ops).all("/raft/*", ops);
 
 const fileOf = (name: string): string => fileURLToPath(new URL(name, import.meta.url));
 const html = await readFile(fileOf("index.html"));
-const script = await build({ entryPoints: [fileOf("page")], bundle: true, format: "esm", write: false });
+const script = await build({ entryPoints: [fileOf("page.ts")], bundle: true, format: "esm", write: false });
 await stopBundler(); // its process would keep 40 MiB
 app.get("/", (_request, reply) => reply.type("text/html").send(html));
 app.get("/page.js", (_request, reply) => reply.type("text/javascript").send(script.outputFiles[0]?.text));
@@ -114,5 +114,5 @@ db.state.subscribe({
   },
 });
 await app.listen({ host: process.env.HTTP_HOST ?? ownUrl.hostname, port: Number(ownUrl.port || 80) });
-for (const signal of ["SIGTERM", "SIGINT"]) process.on(signal, () => void shutDown()); // tsx may send a signal twice
+for (const signal of ["SIGTERM", "SIGINT"]) process.on(signal, () => void shutDown());
 console.log(`the page is at ${ownUrl.origin}/?user=ada`);

@@ -3,7 +3,8 @@ module.exports = {
     {
       name: "tickets",
       cwd: __dirname,
-      script: "dist/worker.js",
+      script: "worker.ts",
+      interpreter: "node", // for TypeScript, pm2 would look for Bun
       exec_mode: "cluster",
       instances: 4, // at least 3
       // This must exceed the 10 s for which a call waits for the cluster.

@@ -3,7 +3,6 @@
  * worker connects to the store. The first three workers are also its members.
  *
  *   export STORE_TOKEN=$(openssl rand -hex 16) RXRAFT_SECRET=$(openssl rand -hex 32)
- *   npx esbuild examples/pm2/worker.ts --outdir=examples/pm2/dist
  *   npx pm2 start examples/pm2/ecosystem.config.cjs
  *   curl -X POST http://127.0.0.1:8700
  *   npx pm2 reload tickets --parallel 1

@@ -3,8 +3,8 @@ import { type SubmitEvent, useEffect, useState } from "react";
 import { createRoot } from "react-dom/client";
 import { connect, type StoreOf } from "rxraft/client";
 import { useLive } from "rxraft/react";
-import type { handler } from "./server.js";
-import { MAX_TEXT, origins } from "./todos.js";
+import type { handler } from "./server.ts";
+import { MAX_TEXT, origins } from "./todos.ts";
 
 type Store = StoreOf<typeof handler>;
 

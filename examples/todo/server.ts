@@ -2,7 +2,7 @@
  * A to-do list for each user, and who is online. Start it three times, with the NODE_ID a, b and c. Open the page in two windows,
  * and kill a process: both windows go on through the other two.
  *
- *   NODE_ID=a npx tsx examples/todo/server.ts
+ *   NODE_ID=a node examples/todo/server.ts
  *   open http://127.0.0.1:8801/?user=ada
  */
 import { fileURLToPath } from "node:url";
@@ -10,7 +10,7 @@ import { build } from "esbuild";
 import express from "express";
 import { openReplicated, Table } from "rxraft";
 import { type Grant, storeHandler } from "rxraft/ops";
-import { type Action, isAction, origins, queries, reducer, type State } from "./todos.js";
+import { type Action, isAction, origins, queries, reducer, type State } from "./todos.ts";
 
 const peers = { a: "127.0.0.1:7801", b: "127.0.0.1:7802", c: "127.0.0.1:7803" };
 const id = (process.env.NODE_ID ?? "a") as keyof typeof peers;

@@ -50,7 +50,7 @@ describe(`a reader of ${PAGE}`, () => {
     await allList("teapot");
 
     await loseAllDisks();
-    for (const id of IDS) await run(`NODE_ID=${id} npx tsx examples/orders/server.ts`);
+    for (const id of IDS) await run(`NODE_ID=${id} node examples/orders/server.ts`);
     expect([503, 504]).toContain(await add("a", "kettle"));
     const readiness = await fetch(await copy.translate(`${URLS.a}/raft/readyz`));
     expect(await readiness.json()).toMatchObject({ term: 0, problems: ["noCluster"] });
@@ -63,7 +63,7 @@ describe(`a reader of ${PAGE}`, () => {
     [{ NODE_ID: "d", PEERS }, "PEERS must have d=host:raftPort/httpPort"],
     [{ NODE_ID: "a", PEERS: "a=127.0.0.1:7501" }, "PEERS must have a=host:raftPort/httpPort"],
   ])("can't start a member with %j", async (env, message) => {
-    await expect(lineOf(copy.start("server.js", env), /the page is at/)).rejects.toThrow(message);
+    await expect(lineOf(copy.start("server.ts", env), /the page is at/)).rejects.toThrow(message);
   });
 
   async function loseAllDisks(): Promise<void> {
@@ -89,7 +89,7 @@ describe(`a reader of ${PAGE}`, () => {
   async function run(command: string): Promise<void> {
     if (command.startsWith("export ")) return void (exported += `${await copy.translate(command)} && `);
     const line = (await copy.translate(command))
-      .replace("npx tsx examples/orders/server.ts", `exec "${process.execPath}" server.js`)
+      .replace("node examples/orders/server.ts", `exec "${process.execPath}" server.ts`)
       .replace("npx rxraft", `"${process.execPath}" ../node_modules/rxraft/dist/cli/main.js`)
       .replace("curl ", "curl --fail ");
     const child = new Child("sh", ["-c", exported + line], { cwd: copy.directory });

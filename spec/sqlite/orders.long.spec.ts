@@ -12,7 +12,7 @@ import { type Id, IDS, type Order, PEERS, post, shutDown, URLS, whenReady } from
 jest.setTimeout(600_000); // a test starts and kills many processes
 
 describe("the orders service", () => {
-  const copy = useCopyOf("orders");
+  const copy = useCopyOf("orders", { isCompiled: true });
 
   it("runs alone, answers errors with statuses, and limits what a page may do", async () => {
     const member = await start("orders", {});

@@ -34,7 +34,7 @@ describeInBrowser("the dashboard's list of actions", (openTab) => {
 
     it("says who has cancelled order 7, also after the member that served the page has gone", async () => {
       const env = { PEERS: await copy.translate(PEERS), RXRAFT_TOKEN: TOKEN };
-      const members = IDS.map((id) => copy.start("server.js", { ...env, NODE_ID: id }));
+      const members = IDS.map((id) => copy.start("server.ts", { ...env, NODE_ID: id }));
       await Promise.all(members.map((member) => lineOf(member, /the page is at/)));
       const [a, b] = [await copy.translate(URLS.a), await copy.translate(URLS.b)];
       await Promise.all([whenReady(a), whenReady(b)]);

@@ -25,7 +25,7 @@ describeInBrowser("the pages of the guide to clients", (openTab) => {
   });
 
   it("count a click in React and in Angular from another origin, and are disabled without their member", async () => {
-    const member = project.start(["npx tsx counter.ts"]);
+    const member = project.start(["node counter.ts"]);
     await lineOf(member, /listening/);
     const url = new URL(await project.addresses.translate("http://127.0.0.1:8000/"));
     await once(site.listen(Number(url.port), url.hostname), "listening");

@@ -14,6 +14,9 @@ const compilerOptions = {
   experimentalDecorators: true, // for Angular
   types: ["node"],
   skipLibCheck: true,
+  verbatimModuleSyntax: true,
+  erasableSyntaxOnly: true,
+  rewriteRelativeImportExtensions: true,
   outDir: "out",
 };
 
@@ -51,7 +54,6 @@ export class GuideProject {
   start(commands: readonly string[]): Child {
     const script = [...commands.slice(0, -1), `exec ${defined(commands.at(-1))}`]
       .join(" && ")
-      .replaceAll(/npx tsx (\w+)\.ts/g, `"${process.execPath}" out/$1.js`)
       .replaceAll("npx esbuild", `"${ROOT}/node_modules/.bin/esbuild"`);
     const child = new Child("sh", ["-c", script], { cwd: this.directory });
     this.#children.push(child);

@@ -7,7 +7,7 @@ describe("the orders service", () => {
     const copy = useCopyOf("orders");
 
     it("shows the orders and who is online, and doesn't hold up a shutdown", async () => {
-      const member = copy.start("server.js");
+      const member = copy.start("server.ts");
       await lineOf(member, /the page is at/);
       const origin = await copy.translate(URLS.a);
       await whenReady(origin);

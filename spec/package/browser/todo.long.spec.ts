@@ -12,7 +12,7 @@ describeInBrowser("the example of a shared to-do page", (openTab) => {
   const members = new Map<string, Child>();
 
   async function start(id: string): Promise<void> {
-    const member = copy.start("server.js", { NODE_ID: id });
+    const member = copy.start("server.ts", { NODE_ID: id });
     members.set(new URL(defined(/http\S+/.exec(await lineOf(member, /the page is at/)))[0]).origin, member);
   }
 

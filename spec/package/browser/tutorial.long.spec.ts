@@ -74,7 +74,7 @@ describe("Getting started", () => {
       const earlier = ["a", "b", "c"].map((id) => reader.member(id));
       await reader.follow("Deploy a change");
       for (const [id, port] of Object.entries({ b: 8102, c: 8103 })) {
-        await run(`NODE_ID=${id} PORT=${port} npx tsx server.ts`);
+        await run(`NODE_ID=${id} PORT=${port} node --env-file=.env server.ts`);
         expect(await run(`curl http://127.0.0.1:${port}/todos`)).toContain('"text":"jam","done":0');
       }
       for (const member of earlier) expect(await member.ended).toMatchObject({ code: 0 });

@@ -27,7 +27,7 @@ export function shellCommandsOf({ blocks }: Document): Command[] {
  * as the suite itself. `problemWith` checks such commands instead.
  */
 export function isSetUp(line: string): boolean {
-  return /^(npm|git|docker|kubectl|cd|mkdir|npx (jest|tsx)|node spec\/|\.ci\/run|UPDATE_GOLDEN=1) ?/.test(line);
+  return /^(npm|git|docker|kubectl|cd|mkdir|npx jest|node |\.ci\/run|UPDATE_GOLDEN=1) ?/.test(line);
 }
 
 /** The error in a set-up command, such as a script that doesn't exist; null if there is none. */

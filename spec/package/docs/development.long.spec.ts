@@ -1,6 +1,5 @@
 import { rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { transformSync } from "esbuild";
 import { Child } from "../../support/child.js";
 import { defined } from "../../support/defined.js";
 import { Addresses } from "./addresses.js";
@@ -22,8 +21,8 @@ describe("the guide on development", () => {
   /** Saves the modules, runs `main`, and returns the lines that it prints. */
   async function run(modules: Record<string, string>, main: string): Promise<readonly string[]> {
     for (const [name, source] of Object.entries({ ...modules, main: `process.chdir(import.meta.dirname); ${main}` }))
-      writeFileSync(join(project, `${name}.js`), transformSync(source, { loader: "ts" }).code);
-    const ended = await Child.node(join(project, "main.js")).ended;
+      writeFileSync(join(project, `${name}.ts`), source);
+    const ended = await Child.node(join(project, "main.ts")).ended;
     expect(ended).toMatchObject({ code: 0 });
     return ended.lines;
   }
@@ -31,16 +30,16 @@ describe("the guide on development", () => {
   it("has a module whose edits take effect in the same process, also after a failed start", async () => {
     const modules = { db, failing: db.replace("NOT NULL", ""), edited: db.replace("${text}", "upper(${text})") };
     const main = `
-      for (const file of ["./db.js", "./failing.js", "./edited.js"])
+      for (const file of ["./db.ts", "./failing.ts", "./edited.ts"])
         console.log(await import(file).then(({ db }) => db.run("add", "tea")).then(JSON.stringify, ({ name }) => name));
-      await (await import("./edited.js")).db.stop();`;
+      await (await import("./edited.ts")).db.stop();`;
     expect(await run(modules, main)).toEqual(['[{"id":1,"text":"tea"}]', "ConfigError", '[{"id":2,"text":"TEA"}]']);
   });
 
   it("has a seed script that ends, and whose rows the server finds", async () => {
-    await run({ db, seed: step("seed script") }, 'await import("./seed.js")');
+    await run({ db, seed: step("seed script") }, 'await import("./seed.ts")');
     const main = `
-      const { db } = await import("./db.js");
+      const { db } = await import("./db.ts");
       for (const { text } of await db.read((sql) => sql\`SELECT text FROM todos\`)) console.log(text);
       await db.stop();`;
     expect(await run({}, main)).toEqual(["milk", "tea"]);

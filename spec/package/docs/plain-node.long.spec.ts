@@ -61,7 +61,7 @@ describeOnPosix("three plain nodes", () => {
   });
 
   it("take the killed member back, resolve the alert, and end cleanly at Ctrl-C", async () => {
-    await run(`source ./.env && NODE_ID=${reader.leaderId} npx tsx server.ts`);
+    await run(`NODE_ID=${reader.leaderId} node --env-file=.env server.ts`);
     await ready(reader.leaderId);
     expect(await run(`curl -X POST ${urlOf(reader.leaderId)}/book/3`)).toBe("booked, 0 free\n");
     expect(await lineOf(reader.member("alerts"), /^resolved: memberUnreachable/)).toContain(` ${reader.leaderId}`);

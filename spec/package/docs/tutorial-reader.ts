@@ -7,14 +7,18 @@ import { Addresses } from "./addresses.js";
 import { type Command, shellCommandsOf } from "./commands.js";
 import { type Block, blocksOf, patternOf, ROOT } from "./markdown.js";
 
-const compilerOptions = { strict: true, module: "NodeNext", types: ["node"], skipLibCheck: true, outDir: "out" };
+const TUTORIAL = "docs/getting-started.md";
+/** The tutorial shows this file before its first step, and the other pages link to that section. */
+const TSCONFIG = defined(
+  blocksOf(readFileSync(join(ROOT, TUTORIAL), "utf8")).find(({ note }) => note === "step: save tsconfig.json"),
+).code;
 
 /** Follows the numbered steps of a page in a project: saves and edits its files, runs its commands, and checks their output. */
 export class TutorialReader {
   readonly #project: string;
   readonly #addresses = new Addresses();
   readonly #members = new Map<string, Child>();
-  #isCompiled = false;
+  #isChecked = false;
   /** The `source` commands so far. They run again before each command. */
   #prelude = "";
   /** The numbered steps that are still to follow. */
@@ -22,12 +26,12 @@ export class TutorialReader {
   /** The member whose process id the page asks for. */
   leaderId = "a";
 
-  constructor(project: string, page = "docs/getting-started.md") {
+  constructor(project: string, page = TUTORIAL) {
     this.#project = project;
     this.unread = readFileSync(join(ROOT, page), "utf8")
       .split(/^##+ /m)
       .filter((section) => /^\d/.test(section));
-    writeFileSync(join(project, "tsconfig.json"), JSON.stringify({ compilerOptions, include: ["*.ts"] }));
+    writeFileSync(join(project, "tsconfig.json"), TSCONFIG);
   }
 
   /** Follows the next step, which must have this title. Resolves with the output of the commands that have ended. */
@@ -50,12 +54,13 @@ export class TutorialReader {
   async run({ line, output }: Command): Promise<string> {
     if (/^source \S+$/.test(line)) this.#prelude += `${line} && `;
     if (line.includes("member add")) await lineOf(this.member("a"), /^problems: .*peers/); // the command ends it
-    if (line.includes("npx tsx")) await this.#compile();
-    if (/npx tsx (server|monitor)/.test(line)) {
+    const program = /\bnode .*?(\w+)\.ts$/.exec(line)?.[1];
+    if (program !== undefined) await this.#checkTypes();
+    if (program === "server" || program === "monitor") {
       await this.#restartMember(line, output?.split("\n") ?? ["process \\d+ is listening"]);
       return "";
     }
-    if (line.includes("npx tsx alerts")) {
+    if (program === "alerts") {
       this.#members.set("alerts", await this.#start(line));
       return "";
     }
@@ -86,15 +91,14 @@ export class TutorialReader {
     const [path, text] = [join(this.#project, name), `${await this.translate(code)}\n`];
     if (verb === "append") appendFileSync(path, text);
     else writeFileSync(path, verb === "save" ? text : patched(readFileSync(path, "utf8"), text));
-    this.#isCompiled = false;
+    this.#isChecked = false;
   }
 
-  /** The compiler stands in for tsx, so that every step is type-checked too. */
-  async #compile(): Promise<void> {
-    if (this.#isCompiled) return;
+  async #checkTypes(): Promise<void> {
+    if (this.#isChecked) return;
     const compiler = Child.node(`${ROOT}/node_modules/typescript-7/bin/tsc`, "-p", this.#project);
     expect(await compiler.ended).toMatchObject({ code: 0, lines: [] });
-    this.#isCompiled = true;
+    this.#isChecked = true;
   }
 
   async #restartMember(line: string, expectedLines: readonly string[]): Promise<void> {
@@ -109,12 +113,13 @@ export class TutorialReader {
 
   async #start(line: string): Promise<Child> {
     const command = (await this.translate(line))
-      .replace(/npx tsx (\w+)\.ts/, `exec "${process.execPath}" out/$1.js`)
+      .replace(/\bnode (?=.*\.ts$)/, `exec "${process.execPath}" `)
       .replace("npx rxraft", `"${process.execPath}" node_modules/rxraft/dist/cli/main.js`)
       .replace("npx esbuild", `"${ROOT}/node_modules/.bin/esbuild"`)
       .replace("<process id>", () => String(this.member(this.leaderId).process.pid));
     const env = { ...process.env, NO_COLOR: "1", PORT: undefined };
-    return new Child("bash", ["-c", this.#prelude + command], { cwd: this.#project, env });
+    const prelude = line.includes("--env-file") ? "" : this.#prelude; // such a command has a terminal of its own
+    return new Child("bash", ["-c", prelude + command], { cwd: this.#project, env });
   }
 }
 

@@ -22,6 +22,8 @@ const USER_OPTIONS = {
   noUncheckedIndexedAccess: true,
   exactOptionalPropertyTypes: true,
   experimentalDecorators: true, // for NestJS
+  verbatimModuleSyntax: true,
+  rewriteRelativeImportExtensions: true,
   skipLibCheck: true,
   rootDir: "src",
   outDir: "out",
@@ -48,10 +50,7 @@ export interface UserProject {
   dispose(): void;
 }
 
-/**
- * Builds the library and compiles all programs in one run. The project is inside node_modules, so that it finds the
- * dependencies.
- */
+/** Builds the library, and checks the types of all programs in one run. */
 export async function openUserProject(programs: readonly Program[]): Promise<UserProject> {
   const project = await emptyProject();
   const rxraft = join(project, "node_modules/rxraft/dist/cli/main.js");
@@ -62,7 +61,9 @@ export async function openUserProject(programs: readonly Program[]): Promise<Use
   const compilerErrors = await compile(project);
   await installBundledRxjs(project); // only now, because the bundle has no types
 
-  const scriptOf = (program: Program): string => join(project, "out", `${fileNameOf(program)}.js`);
+  // Node.js runs each program as it is written, unless it has decorators.
+  const scriptOf = (program: Program): string =>
+    join(project, /^@\w+\(/m.test(program.source) ? `out/${fileNameOf(program)}.js` : `src/${fileNameOf(program)}.ts`);
   const emptyDirectory = (): string => mkdtempSync(join(project, "run-"));
   return {
     compilerErrors: compilerErrors.map((error) => withDocument(error, programs)),
@@ -74,16 +75,19 @@ export async function openUserProject(programs: readonly Program[]): Promise<Use
   };
 }
 
-/** Returns a new directory in which the built library is installed. */
+/**
+ * Returns a new directory in which the built library is installed. It is inside the clone, so that it finds the other
+ * packages, but not inside `node_modules`, where Node.js runs no TypeScript.
+ */
 export async function emptyProject(): Promise<string> {
-  const cache = join(ROOT, "node_modules/.cache");
-  mkdirSync(cache, { recursive: true });
-  const project = mkdtempSync(join(cache, "docs-"));
+  mkdirSync(join(ROOT, ".build"), { recursive: true });
+  const project = mkdtempSync(join(ROOT, ".build/project-"));
   const installed = join(project, "node_modules/rxraft");
   mkdirSync(installed, { recursive: true });
   writeFileSync(join(installed, "package.json"), readFileSync(join(ROOT, "package.json")));
   copyBuildTo(join(installed, "dist"));
   writeFileSync(join(project, "package.json"), JSON.stringify({ type: "module" }));
+  writeFileSync(join(project, "tsconfig.json"), "{}"); // otherwise esbuild would find that of the clone
   return project;
 }
 

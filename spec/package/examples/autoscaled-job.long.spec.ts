@@ -6,12 +6,12 @@ describeOnPosix("the example of an autoscaled job", () => {
   const copy = useCopyOf("autoscaled-job");
 
   it("runs each job in one replica while replicas come, leave and are killed, and writes every report", async () => {
-    const member = copy.start("member.js");
+    const member = copy.start("member.ts");
     await lineOf(member, /the store is at/);
-    const first = copy.start("replica.js");
+    const first = copy.start("replica.ts");
     const tokens = [await takeOver(first)];
 
-    const second = copy.start("replica.js");
+    const second = copy.start("replica.ts");
     await lineOf(second, /connected/);
     await lineOf(first, /report/, first.lines.length);
     expect(second.lines).toEqual(["connected"]);
@@ -19,7 +19,7 @@ describeOnPosix("the example of an autoscaled job", () => {
     expect(await first.ended).toMatchObject({ code: 0, stderr: "", lines: expect.arrayContaining([LEAVES]) });
     tokens.push(await takeOver(second));
 
-    const third = copy.start("replica.js");
+    const third = copy.start("replica.ts");
     await lineOf(third, /connected/);
     await second.kill();
     tokens.push(await takeOver(third));

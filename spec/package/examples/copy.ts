@@ -16,8 +16,15 @@ export interface Copy {
   start(script: string, env?: NodeJS.ProcessEnv): Child;
 }
 
-/** Call it in a `describe`. The result is ready when the tests begin. Each `x.ts` is compiled to `<outDir>/x.js`. */
-export function useCopyOf(folder: string, outDir = ".", root = ROOT): Copy {
+interface CopyOptions {
+  /** Also compiles each `x.ts` to `x.js`, for a test that edits the code, or for imports that end in `.js`. */
+  readonly isCompiled?: boolean;
+  /** The folder that has `examples/`. */
+  readonly root?: string;
+}
+
+/** Call it in a `describe`. The result is ready when the tests begin. */
+export function useCopyOf(folder: string, { isCompiled = false, root = ROOT }: CopyOptions = {}): Copy {
   const addresses = new Addresses();
   const children: Child[] = [];
   let project: string;
@@ -36,16 +43,16 @@ export function useCopyOf(folder: string, outDir = ".", root = ROOT): Copy {
   beforeAll(async () => {
     project = await emptyProject();
     await installBundledRxjs(project);
-    mkdirSync(join(copy.directory, outDir), { recursive: true });
+    mkdirSync(copy.directory);
     for (const file of readdirSync(join(root, "examples", folder), { withFileTypes: true })) {
       if (file.name === "drizzle")
         cpSync(join(file.parentPath, file.name), join(copy.directory, file.name), { recursive: true });
       if (!file.isFile() || file.name === "tsconfig.json") continue;
       const text = await addresses.translate(readFileSync(join(file.parentPath, file.name), "utf8"));
-      if (file.name.endsWith(".ts")) {
-        const { code } = transformSync(text, { loader: "ts", target: "node20" });
-        writeFileSync(join(copy.directory, outDir, file.name.replace(/ts$/, "js")), code);
-      } else writeFileSync(join(copy.directory, file.name), text);
+      writeFileSync(join(copy.directory, file.name), text);
+      if (!isCompiled || !file.name.endsWith(".ts")) continue;
+      const code = transformSync(text, { loader: "ts" }).code.replaceAll(/(?<=from "\.\/\w+\.)ts"/g, 'js"');
+      writeFileSync(join(copy.directory, file.name.replace(/ts$/, "js")), code);
     }
   });
   afterAll(async () => {

@@ -17,7 +17,7 @@ import { useCopyOf } from "./copy.js";
 const OFFLINE = { PM2_DISCRETE_MODE: "true", PM2_DISABLE_VERSION_CHECK: "true", PM2_NO_INTERACTION: "true" };
 
 describeOnPosix("the recipe for pm2", () => {
-  const copy = useCopyOf("pm2", "dist");
+  const copy = useCopyOf("pm2");
   let home: string;
   let url: string;
   let drawn = 0;

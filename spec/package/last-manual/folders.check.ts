@@ -28,7 +28,7 @@ beforeAll(async () => {
 });
 
 describe.each(Object.entries(USES))("examples/%s", (folder, use) => {
-  const copy = useCopyOf(folder, ".", MANUAL_ROOT);
+  const copy = useCopyOf(folder, { isCompiled: true, root: MANUAL_ROOT });
   itHolds(pathOf("folder", folder), async () => {
     // An error outside all examples counts for each.
     const others = Object.keys(USES).filter((other) => other !== folder);

@@ -28,7 +28,7 @@ const SHORT_LOCK_WAIT = ["--lock-wait-s", "1"];
 jest.setTimeout(900_000); // a life takes minutes on a slow machine
 
 describeWith("HAProxy", "the life of a service", () => {
-  const copy = useCopyOf("orders");
+  const copy = useCopyOf("orders", { isCompiled: true });
   const cleanUps: (() => unknown)[] = [];
   const atEnd = (cleanUp: () => unknown): void => void cleanUps.unshift(cleanUp);
   afterEach(async () => {

@@ -18,19 +18,6 @@ const CASES: Cases<Omit<typeof RULES, "clusterUnavailable">> = {
   ...APPLICATION_CASES,
 };
 
-const WITH_SQLITE: readonly ProblemCode[] = [
-  "filesLost",
-  "databaseDamaged",
-  "databaseFull",
-  "diskLow",
-  "migrationFailed",
-  "schemaStopsWrites",
-  "sqliteVersionsDiffer",
-  "slowStatement",
-  "timerDropped",
-  "timerWaits",
-  "tableNearLimit",
-];
 
 afterEach(() => jest.restoreAllMocks());
 

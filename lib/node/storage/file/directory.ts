@@ -255,7 +255,7 @@ export async function readIdentity(file: string, files = POOL): Promise<StoredId
   return { clusterId, nodeId, incarnation };
 }
 
-/** The directory has a version that a node migrates when it starts (lib/open/directory-v2). */
+/** The directory has a version that a node migrates when it starts (open/directory-v2/directory.ts). */
 export class OldFormatError extends StorageError {
   constructor(file: string) {
     super(
