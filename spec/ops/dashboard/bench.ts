@@ -1,4 +1,4 @@
-/** `npm run bench:dashboard`: measures the page in Chromium while it receives 10,000 events a second. */
+/** Measures the page in Chromium while it receives 10,000 events a second. README.md has the command. */
 import { execFileSync } from "node:child_process";
 import { chromium } from "playwright-core";
 

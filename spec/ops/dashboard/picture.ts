@@ -1,4 +1,4 @@
-/** `npm run picture`: kills the leader of a real cluster under load, and saves the dashboard as the README's picture. */
+/** Kills the leader of a real cluster under load, and saves the dashboard as docs/dashboard.png. README.md has the command. */
 import { once } from "node:events";
 import { setTimeout as sleep } from "node:timers/promises";
 import { chromium } from "playwright-core";

@@ -3,7 +3,7 @@ import { readFileSync } from "node:fs";
 import { TsJestTransformer } from "ts-jest";
 
 /** Beside a file's own text, only these files decide what it is transpiled to. */
-const SETTINGS = ["package-lock.json", "jest.config.js", "tsconfig.json", "tsconfig.spec.json"]
+const SETTINGS = ["package-lock.json", "jest.config.js", "tsconfig.json", "spec/jest/tsconfig.jest.json"]
   .reduce((hash, file) => hash.update(readFileSync(new URL(`../../${file}`, import.meta.url))), createHash("sha1"))
   .digest("hex");
 

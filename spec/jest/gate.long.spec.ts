@@ -1,7 +1,7 @@
 import { spawnSync, type SpawnSyncReturns } from "node:child_process";
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { join, resolve } from "node:path";
-import { describeWith } from "./programs.js";
+import { describeWith } from "../support/programs.js";
 
 const FILES = {
   warns: 'test("warns", () => process.emitWarning("on purpose"));',

@@ -4,8 +4,8 @@ import { basename } from "node:path";
 import type * as FastCheck from "fast-check";
 import type * as Cluster from "../../lib/cli/cluster.js";
 import { numbers } from "../node/storage/children/random.js";
-import { releasePorts, reservePorts } from "./ports.js";
-import { SEED } from "./seed.js";
+import { releasePorts, reservePorts } from "../support/ports.js";
+import { SEED } from "../support/seed.js";
 
 // The factory runs only in the files that import fast-check, which is slow to load.
 jest.mock("fast-check", () => {

@@ -4,13 +4,11 @@ import { join } from "node:path";
 /** Inside `node_modules`, so that a build finds the packages that it imports. */
 const BUILDS = join(import.meta.dirname, `../../node_modules/.cache/builds-${process.pid}`);
 
-/** Jest calls this before each run, and its workers inherit the environment. */
+/**
+ * Makes the folder of built-once.ts. Jest calls this before each run, and its workers inherit the environment. With
+ * `--watch`, one process has many runs, and the sources change between them.
+ */
 export default function setUp() {
-  emptyBuildsOfRun();
-}
-
-/** Makes the folder of built-once.ts. With `--watch`, one process has many runs, and the sources change between them. */
-function emptyBuildsOfRun() {
   const remove = () => rmSync(BUILDS, { recursive: true, force: true });
   remove();
   mkdirSync(BUILDS, { recursive: true });

@@ -1,4 +1,4 @@
-import { outputOfBundler } from "./built-once.js";
+import { outputOfBundler } from "../support/built-once.js";
 
 const PRINT_BUNDLE =
   'import("./scripts/embedded-modules.mjs").then(({ bundleWorker }) => bundleWorker()).then(console.log)';
