@@ -1,5 +1,5 @@
 import { MemoryNetwork, MemoryStorage, openReplicated } from "../../lib/index.js";
-import { catchWarnings } from "./warnings.js";
+import { catchWarnings } from "../support/warnings.js";
 
 test("a pause of the machine during a query raises no warning in a test", async () => {
   using warnings = catchWarnings(/RXRAFT_/);

@@ -5,7 +5,7 @@
 import assert from "node:assert/strict";
 import { join } from "node:path";
 import { after, before, describe, test } from "node:test";
-import { builtLastRelease, withDriver } from "./build-release.mjs";
+import { builtLastRelease } from "./build-release.mjs";
 import { OF_AN_OVERLOAD } from "./busy-cases.mjs";
 import { OF_A_STORE, OF_AN_UPGRADE, OF_THE_SERVICE } from "./client-cases.mjs";
 import { cliOf, FinalError, finish, freePorts, PATIENCE_MS, ROOT, scratch, serve, start, until } from "./common.mjs";
@@ -35,8 +35,8 @@ const lanes = new Lanes({ min: 3, max: 12 });
 // Each group has members of its own. Those that wait longest for timers begin first, and the others run meanwhile.
 describe("clients and members of different builds", { concurrency: true }, () => {
   describeEach("the queries", (client, member) => testStore(client, member, ROOMS));
-  describeEach("a database", (client, member) => testDatabase(client, member, ORDERS));
-  describeEach("a database with pipes", (client, member) => testDatabase(client, member, PIPES));
+  describeEach("a database", (client, member) => testStore(client, member, ORDERS));
+  describeEach("a database with pipes", (client, member) => testStore(client, member, PIPES));
   describeEach("a store", (client, member) => testStore(client, member, SHOP));
   describeEach("an overloaded store", (client, member) => testStore(client, member, BUSY));
   describeEach("the service", testService);
@@ -49,10 +49,6 @@ function describeEach(what, defineTests) {
       after(() => lanes.leave());
       defineTests(client, member);
     });
-}
-
-function testDatabase(client, member, program) {
-  testStore(client, { ...member, root: withDriver(member.root) }, program);
 }
 
 function testStore(client, member, { script, cases, upgrades }) {

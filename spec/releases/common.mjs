@@ -133,7 +133,7 @@ export function serve(root, id, nodes, data, { peers = Object.keys(nodes), more 
     data,
     "--http",
     `127.0.0.1:${httpPort}`,
-    ...accessFlagsOf(root),
+    "--trust-loopback",
     ...more,
   ]);
   run.port = httpPort;
@@ -143,11 +143,6 @@ export function serve(root, id, nodes, data, { peers = Object.keys(nodes), more 
       return (await request(httpPort, "GET", "/readyz")).status === 200;
     });
   return run;
-}
-
-/** Up to 0.8.0, `rxraft serve` trusts loopback by default, and doesn't know the flag. */
-function accessFlagsOf(root) {
-  return /^0\.[0-8]\./.test(manifestOf(root).version) ? [] : ["--trust-loopback"];
 }
 
 /** Sends text and bytes as they are, and any other body as JSON. */

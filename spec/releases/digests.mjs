@@ -1,15 +1,18 @@
 /**
- * The last release hashes timers by their bytes, and may have served a changed replay. Neither may stop a member whose
- * state is right, during an upgrade or a rollback. Usage: node spec/releases/digests.mjs
+ * The members compare their states with those of the last release, and a start compares its replay with the digest that
+ * an earlier one has stored. That must find each difference, and stop no member whose state is right.
+ * Usage: node spec/releases/digests.mjs
  */
 import assert from "node:assert/strict";
 import { join } from "node:path";
 import { describe, test } from "node:test";
-import { builtLastRelease } from "./build-release.mjs";
+import { builtCommit, builtLastRelease } from "./build-release.mjs";
 import { freePorts, PATIENCE_MS, ROOT, scratch, until } from "./common.mjs";
 import { load } from "./load.mjs";
 
 const OLD = (await builtLastRelease()).root;
+/** 0.8.0 has stored the digests of timers by their bytes, and may have served a changed replay. */
+const BY_BYTES = await builtCommit("63525528");
 const IDS = ["a", "b", "c"];
 process.removeAllListeners("warning"); // the tests look at the metrics
 
@@ -22,6 +25,7 @@ const bank =
     return sum + cents;
   };
 const REORDERED = bank({ expiry: (cents) => ({ cents, note: undefined, type: "expire" }) });
+const OTHER_TIMERS = bank({ expiry: (cents) => ({ type: "expire", cents: cents === 7 ? 0 : cents }) });
 const EDITED = bank({ limit: 100 });
 
 async function started(t, ids, root = OLD) {
@@ -55,7 +59,7 @@ async function started(t, ids, root = OLD) {
   return cluster;
 }
 
-describe("with waiting timers", { concurrency: true }, () => {
+describe("with waiting timers", { concurrency: 4 }, () => {
   test("an upgrade and its rollback find no difference, whichever build leads", async (t) => {
     const cluster = await started(t, IDS);
     for (const build of [ROOT, OLD])
@@ -67,41 +71,58 @@ describe("with waiting timers", { concurrency: true }, () => {
     assert.equal(await cluster.stores.a.read(), 912);
   });
 
-  test("a member whose timers have other bytes is not stopped by members of the last release", async (t) => {
+  test("timers that differ only in their bytes are equal, whichever build leads", async (t) => {
     const cluster = await started(t, IDS);
-    await cluster.start("a", ROOT);
-    await cluster.deposit("b", 1);
     await cluster.start("a", ROOT, REORDERED);
-    for (const leader of ["b", "a"]) {
-      await cluster.deposit(leader, 1, "differ");
-      await until("b to see a outvoted", () => cluster.comparisonOf("b").outvoted.includes("a"));
-    }
-    assert.equal(await cluster.stores.a.read(), 903);
-    for (const id of ["b", "c"]) await cluster.start(id, ROOT);
-    await cluster.deposit("a", 1);
+    for (const leader of ["b", "a"]) await cluster.deposit(leader, 1);
+    assert.equal(await cluster.stores.a.read(), 902);
   });
 
-  test("a digest of the last release refuses an edit", async (t) => {
-    const cluster = await started(t, IDS);
-    await cluster.start("a", ROOT, EDITED).then(
-      () => until("a to be suspended", () => cluster.comparisonOf("a")?.isSuspended),
-      (error) => assert.equal(error.name, "DivergedError"),
-    );
-  });
+  for (const [name, majority, other] of [
+    ["this build", OLD, ROOT],
+    ["the last release", ROOT, OLD],
+  ])
+    test(`a member of ${name} whose timers differ is outvoted by the other build, and knows it`, async (t) => {
+      const cluster = await started(t, IDS);
+      for (const id of ["b", "c"]) await cluster.start(id, majority);
+      await cluster.start("a", other, OTHER_TIMERS);
+      await cluster.deposit("b", 1);
+      await cluster.deposit("b", 7, "differ");
+      await until("all to see a outvoted", () => IDS.every((id) => cluster.comparisonOf(id).outvoted.includes("a")));
+      await assert.rejects(cluster.stores.a.read(), { name: "DivergedError" });
+    });
 
-  test("a changed replay that the last release has served is not refused", async (t) => {
-    const cluster = await started(t, IDS);
+  for (const [name, root] of Object.entries({ "the last release": OLD, "0.8.0": BY_BYTES })) {
+    test(`a digest of ${name} accepts the same reducer`, async (t) => {
+      const cluster = await started(t, IDS, root);
+      await cluster.stop();
+      await Promise.all(IDS.map((id) => cluster.start(id, ROOT)));
+      await cluster.deposit("a", 1);
+    });
+
+    test(`a digest of ${name} refuses an edit`, async (t) => {
+      const cluster = await started(t, IDS, root);
+      await cluster.stop();
+      await cluster.start("a", ROOT, EDITED).then(
+        () => until("a to be suspended", () => cluster.comparisonOf("a")?.isSuspended),
+        (error) => assert.equal(error.name, "DivergedError"),
+      );
+    });
+
+    test(`a sole member of ${name} keeps the state of its stop through an upgrade with an edit`, async (t) => {
+      const cluster = await started(t, ["a"], root);
+      await cluster.start("a", ROOT, EDITED);
+      assert.equal(await cluster.stores.a.read(), 900);
+    });
+  }
+
+  test("a changed replay that 0.8.0 has served is not refused", async (t) => {
+    const cluster = await started(t, IDS, BY_BYTES);
     await cluster.stop();
-    for (const build of [OLD, ROOT, ROOT]) {
+    for (const build of [BY_BYTES, ROOT, ROOT]) {
       await Promise.all(IDS.map((id) => cluster.start(id, build, EDITED)));
       for (const id of IDS) assert.equal(await cluster.stores[id].read(), 0);
       await cluster.stop();
     }
-  });
-
-  test("a sole member keeps the state of its stop through an upgrade with an edit", async (t) => {
-    const cluster = await started(t, ["a"]);
-    await cluster.start("a", ROOT, EDITED);
-    assert.equal(await cluster.stores.a.read(), 900);
   });
 });

@@ -2,13 +2,13 @@
 import assert from "node:assert/strict";
 import { join } from "node:path";
 import { describe, test } from "node:test";
-import { builtCommit, withDriver } from "./build-release.mjs";
+import { builtCommit } from "./build-release.mjs";
 import { cliOf, finish, PATIENCE_MS, request, ROOT, start, until } from "./common.mjs";
 import { IDS, ThreeNodes } from "./three-nodes.mjs";
 
 const CASES = [
   { name: "a store of 0.4.0, which doesn't read format 6", root: await builtCommit("2fe6aace"), isDatabase: false },
-  { name: "openSqlite of 0.8.0", root: withDriver(await builtCommit("63525528")), isDatabase: true },
+  { name: "openSqlite of 0.8.0", root: await builtCommit("63525528"), isDatabase: true },
 ];
 
 class NotesCluster extends ThreeNodes {

@@ -2,28 +2,23 @@
 import assert from "node:assert/strict";
 import { join } from "node:path";
 import { isDeepStrictEqual } from "node:util";
-import { withDriver } from "./build-release.mjs";
 import { PATIENCE_MS, ROOT, scratch, until } from "./common.mjs";
 import { DatabaseCluster } from "./database-cluster.mjs";
 import { load } from "./load.mjs";
-import { checkFormat, checkUpgrade, lowerFormatOf, MIN_FORMAT } from "./rolling-format.mjs";
+import { agreedFormatOf, checkFormat, checkUpgrade } from "./rolling-format.mjs";
 import { checkPipe } from "./rolling-pipe.mjs";
 import { IDS } from "./three-nodes.mjs";
 
 /**
  * No call of a running member fails, no row is lost or doubled, and each timer fires once. A client of the release keeps
  * its lock, its key and its query.
- * @param founder an earlier build that creates the cluster, which then runs the release at a lower format
  */
-export async function rollDatabase(root, say, { founder } = {}) {
-  const oldRoot = withDriver(root);
-  // A pipe would raise the lower format.
-  const sink = founder === undefined ? join(scratch(), "piped") : undefined;
+export async function rollDatabase(oldRoot, say) {
+  const sink = join(scratch(), "piped");
   const cluster = new DatabaseCluster({ count: 1, sink });
-  await cluster.start(founder === undefined ? oldRoot : withDriver(founder));
-  if (founder !== undefined) await cluster.restartAll(oldRoot);
+  await cluster.start(oldRoot);
   const urls = IDS.map((id) => `${cluster.urlOf(id)}/store`);
-  const client = await load(root, "rxraft/client").connect(urls, {
+  const client = await load(oldRoot, "rxraft/client").connect(urls, {
     timeoutMs: PATIENCE_MS,
     requestTimeoutMs: PATIENCE_MS,
   });
@@ -35,10 +30,9 @@ export async function rollDatabase(root, say, { founder } = {}) {
 
   cluster.beginWrites(client);
   await cluster.writesThrough();
-  const oldFormat = founder === undefined ? null : await lowerFormatOf(cluster);
+  const oldFormat = await agreedFormatOf(cluster, "a");
   await upgrade(cluster, oldRoot);
-  await checkFormat(cluster, MIN_FORMAT);
-  if (oldFormat !== null) say(`the format has risen from ${oldFormat} to ${MIN_FORMAT} by itself`);
+  await checkFormat(cluster, oldFormat);
   await checkUpgrade(cluster);
   await cluster.endWrites();
 
@@ -50,10 +44,8 @@ export async function rollDatabase(root, say, { founder } = {}) {
   }
   assert.deepEqual(errors, []);
   await cluster.checkEqual();
-  if (sink !== undefined) {
-    const { json: rows } = await cluster.send("a", "GET", "/orders");
-    say(await checkPipe(sink, rows.map(({ item }) => item).reverse()));
-  }
+  const { json: rows } = await cluster.send("a", "GET", "/orders");
+  say(await checkPipe(sink, rows.map(({ item }) => item).reverse()));
   await client.stop();
   await cluster.stop();
   say(`all members hold all ${cluster.acknowledged.length} acknowledged rows, and no call has failed`);

@@ -23,12 +23,6 @@ export class ThreeNodes {
     return Promise.all(IDS.map((id) => this.runs[id].stop()));
   }
 
-  /** Stops all nodes, and starts them with another build. */
-  async restartAll(root) {
-    await this.stop();
-    await Promise.all(IDS.map((id) => this.up(id, root)));
-  }
-
   /** Starts a node, and waits until it is ready. */
   async up(id, root) {
     const run = this.launch(id, root);

@@ -1,4 +1,3 @@
-import { execFileSync } from "node:child_process";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { leaderOf, type NodePlan, planCluster, poll, untilReady } from "../../../lib/cli/cluster.js";
@@ -53,13 +52,7 @@ async function startServe(
   const [raftPorts, httpPorts] = [await stage.ports(3), await stage.ports(3)];
   const plans = planCluster({ dataDir: stage.emptyDirectory(), clusterId: "rxraft-bench", raftPorts, httpPorts });
   const command = join(build, "cli/main.js");
-  // Up to 0.8.0, the service trusts loopback by default, and doesn't know the flag.
-  const hasFlag = execFileSync(process.execPath, [command, "serve", "--help"]).includes("--trust-loopback");
-  const start = ({ args }: NodePlan): Program =>
-    stage.startNode(
-      command,
-      args.filter((arg) => hasFlag || arg !== "--trust-loopback"),
-    );
+  const start = ({ args }: NodePlan): Program => stage.startNode(command, args);
   const servers = plans.map(start);
   const script = fileURLToPath(new URL("../programs/service-client.js", import.meta.url));
   const client = await stage.startNode<ClientOrders>(script, []).ready();
