@@ -1,12 +1,14 @@
 import { spawnSync } from "node:child_process";
 import { existsSync, readFileSync } from "node:fs";
-import { Registry } from "@prometheus-io/client";
+import { register, Registry } from "@prometheus-io/client";
+import * as earlier from "prom-client";
 import { ConfigError, NotLeaderError, severityOf, whileHolding } from "../../../lib/index.js";
 import { HttpService } from "../../../lib/cli/kv-service/http.js";
 import { Quota } from "../../../lib/cli/kv-service/quota.js";
 import { NO_APPLICATION_METRICS } from "../../../lib/events/application-metrics.js";
 import { metricsText } from "../../../lib/ops/telemetry/metrics-text.js";
 import { registerMetrics } from "../../../lib/ops/telemetry/prometheus.js";
+import * as loader from "../../../lib/ops/telemetry/prometheus-clients.js";
 import { NOTES, SHOUTED_NOTES } from "../http/served-cluster.js";
 import { defined } from "../../support/defined.js";
 import { FakeKvNode } from "../../support/fake-kv-node.js";
@@ -134,7 +136,11 @@ describe("forwarded proposals", () => {
 });
 
 describe("registerMetrics", () => {
-  it("gives the same lines as /metrics, at every scrape", async () => {
+  it.each([
+    ["@prometheus-io/client", Registry],
+    ["prom-client", earlier.Registry],
+  ])("gives a registry of %s the same lines as /metrics, at every scrape", async (_, AnyRegistry) => {
+    const registry = new AnyRegistry();
     const text = metricsText(leader.node);
     registerMetrics(leader.node, { registry });
     for (const word of ["x", "y"]) {
@@ -142,6 +148,26 @@ describe("registerMetrics", () => {
       await cluster.settle();
       expect(linesOf(await registry.metrics())).toEqual(linesOf(text()));
     }
+  });
+
+  it("uses the global registries of both packages by default, or neither", async () => {
+    const registration = registerMetrics(leader.node);
+    for (const each of [register, earlier.register])
+      expect(await each.metrics()).toContain(`rxraft_running{node_id="${leader.id}"} 1`);
+    registration.unsubscribe();
+    expect([register.getMetricsAsArray(), earlier.register.getMetricsAsArray()]).toEqual([[], []]);
+
+    const taken = registerMetrics(leader.node, { registry: earlier.register });
+    expect(() => registerMetrics(leader.node)).toThrow(ConfigError);
+    expect(register.getMetricsAsArray()).toEqual([]);
+    taken.unsubscribe();
+  });
+
+  it("says what to install if neither package loads", () => {
+    const errors = [new Error("Cannot find module 'x'\nRequire stack: …")];
+    jest.spyOn(loader, "loadClients").mockReturnValue({ clients: [], errors });
+    expect(() => registerMetrics(leader.node)).toThrow(ConfigError);
+    expect(() => registerMetrics(leader.node)).toThrow("(Cannot find module 'x'); run `npm install @prometheus-io/client`");
   });
 
   it("shares a registry between nodes, and removes each node's series when asked to", async () => {
