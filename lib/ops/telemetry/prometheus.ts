@@ -85,7 +85,11 @@ function installedClients(): readonly [PrometheusClient, ...PrometheusClient[]] 
   const [first, ...others] = clients;
   if (first !== undefined) return [first, ...others];
   const reasons = errors.map((error) => messageOf(error).split("\n")[0]).join("; ");
-  refuse("the Prometheus client", undefined, `a package that loads (${reasons}); run \`npm install @prometheus-io/client\``);
+  refuse(
+    "the Prometheus client",
+    undefined,
+    `a package that loads (${reasons}); run \`npm install @prometheus-io/client\``,
+  );
 }
 
 function addNode(
@@ -123,7 +127,7 @@ interface Member {
 class SharedMetrics {
   /** The nodes, by the values of their labels. */
   private readonly members = new Map<string, Member>();
-  private readonly metrics = new Map<string, Gauge | Counter | Histogram>();
+  private readonly metrics = new Map<string, Gauge<string> | Counter<string> | Histogram<string>>();
   private readonly labelNames: readonly string[];
 
   constructor(
@@ -148,7 +152,7 @@ class SharedMetrics {
     if (state === undefined ? other?.recording.closed === false : state === "initial" || state === "running")
       refuse("node", node.id, "a node that the registry doesn't have yet; unsubscribe first, or give other `labels`");
     const recording = recordDurations(node, (instrument) => {
-      const histogram = this.metrics.get(prometheusName(instrument)) as Histogram;
+      const histogram = this.metrics.get(prometheusName(instrument)) as Histogram<string>;
       histogram.zero(labels); // otherwise `rate()` would miss the first duration
       return (seconds) => histogram.observe(labels, seconds);
     });
@@ -169,8 +173,10 @@ class SharedMetrics {
     }
   }
 
-  private metricOf(reading: Reading): Gauge | Counter {
-    const metric: Gauge | Counter = new (reading.type === "gauge" ? this.client.Gauge : this.client.Counter)({
+  private metricOf(reading: Reading): Gauge<string> | Counter<string> {
+    const metric: Gauge<string> | Counter<string> = new (
+      reading.type === "gauge" ? this.client.Gauge : this.client.Counter
+    )({
       name: prometheusName(reading),
       help: reading.help,
       labelNames: [...new Set(this.labelNames.concat(reading.label ?? [], Object.keys(reading.derivedLabels ?? {})))],

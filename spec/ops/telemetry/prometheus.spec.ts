@@ -167,7 +167,9 @@ describe("registerMetrics", () => {
     const errors = [new Error("Cannot find module 'x'\nRequire stack: …")];
     jest.spyOn(loader, "loadClients").mockReturnValue({ clients: [], errors });
     expect(() => registerMetrics(leader.node)).toThrow(ConfigError);
-    expect(() => registerMetrics(leader.node)).toThrow("(Cannot find module 'x'); run `npm install @prometheus-io/client`");
+    expect(() => registerMetrics(leader.node)).toThrow(
+      "(Cannot find module 'x'); run `npm install @prometheus-io/client`",
+    );
   });
 
   it("shares a registry between nodes, and removes each node's series when asked to", async () => {

@@ -1,4 +1,4 @@
-import { CODES, type ProblemCode, RULES } from "../../../lib/events/problems/rules.js";
+import { CODES, RULES } from "../../../lib/events/problems/rules.js";
 import { withReason } from "../../../lib/events/problems/unreachable.js";
 import { defined } from "../../support/defined.js";
 import { APPLICATION_CASES } from "./application-cases.js";
@@ -17,7 +17,6 @@ const CASES: Cases<Omit<typeof RULES, "clusterUnavailable">> = {
   ...PIPE_CASES,
   ...APPLICATION_CASES,
 };
-
 
 afterEach(() => jest.restoreAllMocks());
 
