@@ -3,6 +3,7 @@
  * with the application. A service lists three peers; this program has one. Node.js can't run decorators, so esbuild
  * compiles them here; in your project, `nest start` does.
  *
+ *   npm install @nestjs/common @nestjs/core @nestjs/platform-express reflect-metadata esbuild
  *   npx esbuild examples/nest-module.ts --tsconfig-raw='{"compilerOptions":{"experimentalDecorators":true}}' | node
  *   curl -X POST http://127.0.0.1:8501/visits
  *   curl http://127.0.0.1:8501/raft/metrics

@@ -2,12 +2,15 @@ import { once } from "node:events";
 import http, { type RequestListener, type Server } from "node:http";
 import https from "node:https";
 import { type AddressInfo, connect } from "node:net";
-import { pipeline } from "node:stream";
+import { type Duplex, pipeline } from "node:stream";
 import { fetchWith, HttpClient, UnsentError } from "../../lib/cli/http-client.js";
+import { request as requestOfClient } from "../../lib/remote/client/http.js";
 import { Authority } from "../support/certificates.js";
 
 /** No name server knows this name, so only the proxy can reach the member by it. */
 const HOST = "member.invalid";
+/** The port tells the proxy how to fail. */
+const PORTS = { refused: 1, silentProxy: 2, silentMember: 3 };
 
 describe("the command, with the proxy of Node.js's settings", () => {
   const authority = new Authority("test");
@@ -20,8 +23,11 @@ describe("the command, with the proxy of Node.js's settings", () => {
   });
   proxy.on("connect", (request, socket) => {
     proxied.push(request.url);
-    if (request.url !== `${HOST}:443`) return void socket.end("HTTP/1.1 403 Forbidden\r\n\r\n");
+    tunnels.push(socket);
+    if (request.url === `${HOST}:${PORTS.refused}`) return void socket.end("HTTP/1.1 403 Forbidden\r\n\r\n");
+    if (request.url === `${HOST}:${PORTS.silentProxy}`) return;
     socket.write("HTTP/1.1 200 OK\r\n\r\n");
+    if (request.url === `${HOST}:${PORTS.silentMember}`) return;
     pipeline(socket, connect(portOf(secureMember), "127.0.0.1"), socket, () => socket.destroy());
   });
   const servers = [member, secureMember, proxy];
@@ -29,6 +35,7 @@ describe("the command, with the proxy of Node.js's settings", () => {
   const credentials = { ca: authority.pem };
 
   let proxied: (string | undefined)[];
+  const tunnels: Duplex[] = [];
   let client: HttpClient;
   let restore: () => void;
   beforeAll(() => Promise.all(servers.map((server) => once(server.listen(0, "127.0.0.1"), "listening"))));
@@ -39,6 +46,7 @@ describe("the command, with the proxy of Node.js's settings", () => {
   });
   afterEach(() => {
     client.close();
+    for (const tunnel of tunnels.splice(0)) tunnel.destroy();
     restore();
   });
   afterAll(() => {
@@ -68,8 +76,27 @@ describe("the command, with the proxy of Node.js's settings", () => {
   });
 
   it("knows that a request was not sent if the proxy refuses its tunnel", async () => {
-    const refused = client.send("POST", `https://${HOST}:8101/kv/a`);
+    const refused = client.send("POST", `https://${HOST}:${PORTS.refused}/kv/a`);
     await expect(refused).rejects.toThrow(UnsentError);
     await expect(refused).rejects.toThrow("403 Forbidden");
+  });
+
+  describe.each(["silentProxy", "silentMember"] as const)("and a tunnel that never opens (%s)", (fault) => {
+    const url = `https://${HOST}:${PORTS[fault]}/kv/a`;
+
+    it("keeps its time limit, and knows that the request was not sent", async () => {
+      const late = client.send("POST", url, { timeoutMs: 20 });
+      await expect(late).rejects.toThrow(UnsentError);
+      await expect(late).rejects.toThrow("no answer within 20 ms");
+    });
+
+    it("ends a stream, and the request of a remote store, when they are aborted", async () => {
+      const controller = new AbortController();
+      const { signal } = controller;
+      const requests = [fetchWith(credentials)(url, { signal }), requestOfClient(url, { headers: {}, signal })];
+      await once(proxy, "connect");
+      controller.abort();
+      expect(await Promise.allSettled(requests)).toMatchObject([{ status: "rejected" }, { status: "rejected" }]);
+    });
   });
 });

@@ -42,7 +42,11 @@ function withNode(open: OpenRequest, url: string, { headers, body, signal }: Htt
       method: body === undefined ? "GET" : "POST",
       headers: body === undefined ? headers : { ...headers, "Content-Type": "text/plain" },
     });
-    const stopListening = listen(signal, () => outgoing.destroy());
+    const stopListening = listen(signal, () => {
+      outgoing.destroy();
+      // A request emits nothing while it waits for its socket, as for the tunnel of a proxy.
+      if (outgoing.socket === null) reject(new Error("the request was aborted before it had a connection"));
+    });
     outgoing.on("response", (incoming) => resolve(responseOf(incoming)));
     outgoing.on("error", reject).on("close", stopListening).end(body);
   });
