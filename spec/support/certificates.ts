@@ -42,7 +42,7 @@ export class Authority {
     return {
       ca: this.pem,
       cert: this.#certificate(subject, publicKey),
-      key: String(privateKey.export({ type: "pkcs8", format: "pem" })),
+      key: privateKey.export({ type: "pkcs8", format: "pem" }),
     };
   }
 

@@ -1,6 +1,8 @@
-import { types } from "node:util";
 import { serialize } from "node:v8";
 import { ERROR_CLASSES, textOf } from "../../base/errors.js";
+
+/** scripts/tsconfig.browser.json also checks this file, and its ES2023 lacks this function. */
+const { isError } = Error as unknown as { readonly isError: (value: unknown) => value is Error };
 
 /** An error, or any other thrown value, as data that can be sent to another thread. */
 export interface EncodedError {
@@ -57,7 +59,7 @@ export class ErrorCodec {
   encode(thrown: unknown, depth = 0): EncodedError {
     const originalId = thrown === ABORTED ? ABORTED_ID : this.#idOf(thrown);
     // In Jest, the errors of Node.js's own modules are not instances of the global `Error`.
-    if (!(thrown instanceof Error || types.isNativeError(thrown)))
+    if (!(thrown instanceof Error || isError(thrown)))
       return { name: "Error", message: textOf(thrown), stack: "", fields: {}, cause: null, originalId };
     const { name, message, stack = "", cause } = thrown;
     const isCaused = cause !== undefined && depth < MAX_CAUSES;

@@ -3,7 +3,7 @@
  *
  * @module rxraft/prometheus
  */
-import type { Counter, Gauge, Histogram, Registry } from "@prometheus-io/client";
+import type { Counter, Gauge, Histogram } from "@prometheus-io/client";
 import { Subscription } from "rxjs";
 import { refuseUnknownOptions, refuseWithout } from "../../base/check.js";
 import { ConfigError, messageOf } from "../../base/errors.js";
@@ -26,7 +26,7 @@ export type { Measured, MeasuredNode };
 
 /** A `Registry` of either package. This type imports neither, because a program needs only one of them. */
 export interface PrometheusRegistry {
-  registerMetric(metric: never): void;
+  registerMetric(metric: object): void;
   getSingleMetric(name: string): unknown;
   removeSingleMetric(name: string): void;
 }
@@ -65,7 +65,7 @@ export function registerMetrics(source: Measured, options: PrometheusOptions = {
   const clients = installedClients();
   if (registry !== undefined) {
     const client = clients.find((each) => registry instanceof each.Registry) ?? clients[0];
-    return addNode(client, registry as Registry, node, labels);
+    return addNode(client, registry, node, labels);
   }
   // One of two packages may be only a dependency's, and nothing shows which registry the application serves.
   const subscription = new Subscription();
@@ -94,7 +94,7 @@ function installedClients(): readonly [PrometheusClient, ...PrometheusClient[]] 
 
 function addNode(
   client: PrometheusClient,
-  registry: Registry,
+  registry: PrometheusRegistry,
   node: ReadNode,
   labels: Readonly<Record<string, string>>,
 ): Subscription {
@@ -132,7 +132,7 @@ class SharedMetrics {
 
   constructor(
     private readonly client: PrometheusClient,
-    private readonly registry: Registry,
+    private readonly registry: PrometheusRegistry,
     readonly extraLabels: readonly string[],
   ) {
     const labelNames = ["node_id", ...extraLabels];

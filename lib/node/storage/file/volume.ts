@@ -21,7 +21,7 @@ type Room = Pick<StorageUsage, "freeBytes" | "marginBytes">;
  * Null if the file system doesn't tell. The counts are in units of `frsize`, which some runtimes omit. `bsize`
  * is usually equal, but 256 times as large on the mounts of Docker Desktop.
  */
-export function volumeFrom({ blocks, bavail, bsize, frsize = 0 }: StatsFs & { frsize?: number }): Volume | null {
+export function volumeFrom({ blocks, bavail, bsize, frsize }: StatsFs): Volume | null {
   const unit = frsize > 0 ? frsize : bsize;
   return blocks > 0 ? { freeBytes: bavail * unit, totalBytes: blocks * unit } : null;
 }
