@@ -3,6 +3,8 @@ import { readFileSync } from "node:fs";
 import { basename } from "node:path";
 
 const SLOWEST_COUNT = 10;
+/** A file of `npm test` whose tests take longer belongs among the integration tests. Loading it doesn't count. */
+const QUICK_MS = 1000;
 
 const reports = process.argv
   .slice(2)
@@ -10,6 +12,8 @@ const reports = process.argv
 const files = reports.flatMap(({ step, testResults }) =>
   testResults.map(({ name, startTime, endTime, assertionResults }) => ({
     title: `${name.replace(/^.*\/spec\//, "spec/")} (${step})`,
+    isQuick: step === "tests",
+    testMs: assertionResults.reduce((sum, { duration }) => sum + (duration ?? 0), 0),
     seconds: Math.round((endTime - startTime) / 1000),
     tests: assertionResults,
   })),
@@ -23,6 +27,11 @@ const failed = reports.reduce((sum, report) => sum + report.numFailedTests + rep
 console.log("\nThe slowest files:");
 for (const { title, seconds } of files.toSorted((a, b) => b.seconds - a.seconds).slice(0, SLOWEST_COUNT))
   console.log(`${String(seconds).padStart(6)} s  ${title}`);
+
+const tooSlow = files.filter(({ isQuick, testMs }) => isQuick && testMs > QUICK_MS);
+if (tooSlow.length > 0) console.log("\nThe quick files whose tests take over a second:");
+for (const { title, testMs } of tooSlow.toSorted((a, b) => b.testMs - a.testMs))
+  console.log(`${(testMs / 1000).toFixed(1).padStart(6)} s  ${title}`);
 
 if (skipped.length > 0) console.log("\nCI must run every test, but these were skipped:");
 for (const { file, fullName } of skipped) console.log(`  ${file}: ${fullName}`);

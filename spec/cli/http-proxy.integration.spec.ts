@@ -93,7 +93,10 @@ describe("the command, with the proxy of Node.js's settings", () => {
     it("ends a stream, and the request of a remote store, when they are aborted", async () => {
       const controller = new AbortController();
       const { signal } = controller;
-      const requests = [fetchWith(credentials)(url, { signal }), requestOfClient(url, { headers: {}, signal })];
+      const requests = [
+        fetchWith(credentials)(url, { signal }),
+        requestOfClient(url, { headers: {}, body: undefined, hasCookies: false, signal }),
+      ];
       await once(proxy, "connect");
       controller.abort();
       expect(await Promise.allSettled(requests)).toMatchObject([{ status: "rejected" }, { status: "rejected" }]);

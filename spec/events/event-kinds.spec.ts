@@ -7,7 +7,7 @@ import { EVENT_TYPES } from "../support/events.js";
 type OnFiles = "DataMigrated" | "StorageMeasured";
 /** These need a port, so secret.integration.spec.ts and certificate-expiry.integration.spec.ts in spec/system/scenarios check them. */
 type OnTcp = "ExposureChanged" | "CertificateExpiryChanged";
-/** Needs a wrong clock, so spec/store/time/context.spec.ts checks it. */
+/** Needs a wrong clock, so spec/store/time/context.integration.spec.ts checks it. */
 type OfClocks = "ClockDiffers";
 /** These need SQLite, so the tests in spec/sqlite check them. */
 type OfSqlite = "ChangedOver" | "TransactionDiverged" | "SqliteVersionsChanged" | "TimersNotMigrated";

@@ -59,7 +59,7 @@ describe("a run of the tests", () => {
   });
 
   it("names the other tiers in the last line of npm test", () => {
-    const { stderr } = spawnSync("npm test -- spec/support/tool.spec", { encoding: "utf8", shell: true });
+    const { stderr } = spawnSync("npm test -- spec/core/queue.spec", { encoding: "utf8", shell: true });
     expect(stderr).toMatch(/`.ci\/run`.*`.ci\/run all`.*\n$/);
   });
 

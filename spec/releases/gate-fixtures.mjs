@@ -34,6 +34,7 @@ export const GATE_FIXTURES = {
     "store-snapshot-of-format-1",
   ],
   "558c4bf2": [
+    "board-before-its-migration-closed",
     "board-log-killed",
     "board-three-one-behind-a-snapshot",
     "dashboard-recording",
@@ -49,6 +50,7 @@ export const GATE_FIXTURES = {
     "store-migrated-from-84c3197",
   ],
   "63e16fed": [
+    "backup-of-board",
     "backup-of-sqlite-shop-imported",
     "board-timers-migrated-killed",
     "shop-recording",
@@ -59,8 +61,10 @@ export const GATE_FIXTURES = {
     "store-of-the-release-before-upgraded",
   ],
   "2fe6aace": [
+    "backup-of-till-restored",
     "kv-clean-stops",
     "sqlite-till-log-without-its-database",
+    "sqlite-till-three-shrunk-one-behind-killed",
     "store-closed-with-an-applied-index",
     "till-recording",
     "till-snapshot-overflowed-closed",
@@ -82,6 +86,7 @@ export const GATE_FIXTURES = {
     "open-sqlite-log-without-its-database",
     "open-sqlite-own-timers-closed",
     "open-sqlite-own-timers-three-one-behind",
+    "sqlite-depot-restored",
     "store-of-0.1.0-never-upgraded",
   ],
   df0416e3: [

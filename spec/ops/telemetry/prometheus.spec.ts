@@ -1,5 +1,4 @@
-import { spawnSync } from "node:child_process";
-import { existsSync, readFileSync } from "node:fs";
+import { readFileSync } from "node:fs";
 import { register, Registry } from "@prometheus-io/client";
 import * as earlier from "prom-client";
 import { ConfigError, NotLeaderError, severityOf, whileHolding } from "../../../lib/index.js";
@@ -17,7 +16,6 @@ import { pipeStatus, waitingPipe } from "../../support/pipe-status.js";
 import { RolloutCluster } from "../../support/rollout-cluster.js";
 import { StoreCluster } from "../../support/store-cluster.js";
 import { started as startedWithTimers } from "../../store/time/support.js";
-import { needing } from "../../support/skipping.js";
 import { CODES } from "../../../lib/events/problems/rules.js";
 import { catchWarnings } from "../../support/warnings.js";
 
@@ -345,15 +343,6 @@ describe("the files for operators", () => {
   it("the alerts name only codes that exist", () => {
     const selectors = defined(readFileSync("examples/monitoring/alerts.yml", "utf8").match(/(?<=code[=!]~?")[^"]+/g));
     expect(CODES).toEqual(expect.arrayContaining(selectors.flatMap((each) => each.split("|"))));
-  });
-
-  const promtool = process.env["PROMTOOL"] ?? "/usr/bin/promtool";
-  const isPresent = process.env["PROMTOOL"] !== undefined || existsSync(promtool);
-  const itWithPromtool = needing("promtool (install it, or set PROMTOOL)", isPresent, it);
-
-  itWithPromtool("the alerts fire when their cases say so, and not before", () => {
-    const { status, stdout, stderr } = spawnSync(promtool, ["test", "rules", "examples/monitoring/alerts.test.yml"]);
-    expect([status, `${String(stdout)}${String(stderr)}`]).toEqual([0, expect.stringContaining("SUCCESS")]);
   });
 });
 

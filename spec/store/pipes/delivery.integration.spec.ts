@@ -11,7 +11,7 @@ import {
 import { defined } from "../../support/defined.js";
 import { add, describeKinds, numbers, openCluster, Receiver } from "./support.js";
 
-describeKinds("a pipe", (kind) => {
+describeKinds("a pipe", (kind, itShared) => {
   it("delivers what `transitions` emits, without states and statements", async () => {
     await using cluster = await openCluster(kind);
     const [receiver, member, emitted] = [new Receiver(), cluster.member("b"), [] as Transition[]];
@@ -100,7 +100,7 @@ describeKinds("a pipe", (kind) => {
     expect(receiver.distinct).toEqual(["(start)", "xyz", "x", "y", "z"]);
   });
 
-  it("pauses for a second after each error of a flaky receiver, because a success resets the pause", async () => {
+  itShared("pauses for a second after each error of a flaky receiver, because a success resets the pause", async () => {
     await using cluster = await openCluster(kind);
     const [receiver, attempts] = [new Receiver(), [] as number[]];
     receiver.isDown = () => receiver.callers.length % 10 === 0;
@@ -114,7 +114,7 @@ describeKinds("a pipe", (kind) => {
     expect(attempts).toEqual([1, ...Array<number>(11).fill(2)]);
   });
 
-  it("passes the lock on after three errors if only the holder can't reach the receiver", async () => {
+  itShared("passes the lock on after three errors if only the holder can't reach the receiver", async () => {
     await using cluster = await openCluster(kind);
     const receiver = new Receiver();
     receiver.isDown = (id) => id === receiver.callers[0];
@@ -125,7 +125,7 @@ describeKinds("a pipe", (kind) => {
     expect(receiver.callers.map((id) => id === receiver.callers[0])).toEqual([true, true, true, false, false]);
   });
 
-  it("repeats nothing after a clean stop of the pipe or of its store", async () => {
+  itShared("repeats nothing after a clean stop of the pipe or of its store", async () => {
     await using cluster = await openCluster(kind);
     const receiver = new Receiver();
     const first = receiver.pipe(cluster.member("a"));
@@ -146,7 +146,7 @@ describeKinds("a pipe", (kind) => {
     ]);
   });
 
-  it("logs only renewals while it is idle, and its saves are no change of the state", async () => {
+  itShared("logs only renewals while it is idle, and its saves are no change of the state", async () => {
     await using cluster = await openCluster(kind);
     const member = await cluster.leader();
     await new Receiver().pipeAll(cluster);

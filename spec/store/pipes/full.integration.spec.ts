@@ -78,7 +78,7 @@ async function fillThrough(cluster: Cluster, id = "a"): Promise<string[]> {
   return written;
 }
 
-describeKinds("a full pipe", (kind) => {
+describeKinds("a full pipe", (kind, itShared) => {
   it("refuses actions on every member, after a critical problem, and loses none", async () => {
     await using world = await openOutage(kind);
     const { cluster, receiver } = world;
@@ -103,7 +103,7 @@ describeKinds("a full pipe", (kind) => {
     expect(cluster.members.flatMap(codesOf)).toEqual([]);
   });
 
-  it("refuses a client over HTTP, a session of the application, and a proposal to the node", async () => {
+  itShared("refuses a client over HTTP, a session of the application, and a proposal to the node", async () => {
     await using world = await openOutage(kind);
     const { cluster, receiver } = world;
     let closeServer = (): unknown => undefined;
@@ -173,7 +173,7 @@ describeKinds("a full pipe", (kind) => {
     expect(world.receiver.distinct).toEqual(["(start)", ...texts]);
   });
 
-  it("keeps that order if the pipe stops while calls wait", async () => {
+  itShared("keeps that order if the pipe stops while calls wait", async () => {
     await using world = await openOutage(kind);
     const member = world.cluster.member("a");
     const calls = numbers(200).map((text) => add(member, text));
@@ -183,7 +183,7 @@ describeKinds("a full pipe", (kind) => {
     expect(world.receiver.distinct).toEqual(["(start)", ...numbers(200), "last"]);
   });
 
-  it("takes a proposal to the node as it is at the call, although it waits", async () => {
+  itShared("takes a proposal to the node as it is at the call, although it waits", async () => {
     await using world = await openOutage(kind);
     const command: ["add", string] = ["add", ""];
     const calls = numbers(200).map((text) => {
@@ -253,7 +253,7 @@ describeKinds("a full pipe", (kind) => {
     expect(receiver.values.filter(({ origin }) => origin === "will")).toHaveLength(46);
   });
 
-  it("is not guarded by a member that doesn't run it", async () => {
+  itShared("is not guarded by a member that doesn't run it", async () => {
     await using world = await openOutage(kind);
     const { cluster, pipes } = world;
     await defined(pipes[2]).stop();
@@ -263,7 +263,7 @@ describeKinds("a full pipe", (kind) => {
     expect(world.receiver.distinct[1]).toBe("(overflow)");
   });
 
-  it("blocks nothing once it is retired, not even beside another pipe", async () => {
+  itShared("blocks nothing once it is retired, not even beside another pipe", async () => {
     await using world = await openOutage(kind);
     const [{ cluster, pipes }, healthy] = [world, new Receiver("healthy")];
     await fillThrough(cluster);
@@ -278,7 +278,7 @@ describeKinds("a full pipe", (kind) => {
     expect(codesOf(cluster.member("a"))).not.toContain("pipeFull");
   });
 
-  it("takes writes again with a larger bound, and keeps its backlog", async () => {
+  itShared("takes writes again with a larger bound, and keeps its backlog", async () => {
     await using world = await openOutage(kind);
     const { cluster, receiver, pipes } = world;
     const written = await fillThrough(cluster);
@@ -317,7 +317,7 @@ describeKinds("a full pipe", (kind) => {
   });
 });
 
-describeKinds("the consumer of a full pipe", (kind) => {
+describeKinds("the consumer of a full pipe", (kind, itShared) => {
   type Work = (cluster: Cluster, member: Member, context: PipeContext) => Promise<unknown>;
   const NOTE: Action = ["add", "sent"];
 
@@ -389,7 +389,7 @@ describeKinds("the consumer of a full pipe", (kind) => {
     expect(sent).toBe(written.length);
   });
 
-  it("is the only one: the consumer of another pipe waits like any caller", async () => {
+  itShared("is the only one: the consumer of another pipe waits like any caller", async () => {
     await using world = await openOutage(kind);
     const member = world.cluster.member("a");
     await fillThrough(world.cluster);

@@ -3,6 +3,7 @@ import { type PipeOptions, type PipedTransition, pipeTransitions, type ReducerCo
 import type { TransactionContext } from "../../../lib/open/sqlite/index.js";
 import type { ReplicatedStore } from "../../../lib/store/store.js";
 import { openTestDatabases, openTestStores, type TestStores } from "../../../lib/testing/index.js";
+import { long } from "../../support/long.js";
 
 export type Action = readonly ["add" | "refuse" | "later" | "bequeath", string];
 export type Value = PipedTransition<Action, unknown, boolean>;
@@ -39,9 +40,10 @@ export const DATABASE = {
   },
 };
 
-export function describeKinds(name: string, defineTests: (kind: Kind) => void) {
-  describe(`${name} of a reducer`, () => defineTests("reducer"));
-  describe(`${name} of a database`, () => defineTests("database"));
+/** `itShared` is for a behaviour whose code both kinds share. The gate runs it only with a reducer. */
+export function describeKinds(name: string, defineTests: (kind: Kind, itShared: jest.It) => void) {
+  describe(`${name} of a reducer`, () => defineTests("reducer", it));
+  describe(`${name} of a database`, () => defineTests("database", long(it)));
 }
 
 /** The store has had one action, so a database has had its migration. */

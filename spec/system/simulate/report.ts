@@ -152,13 +152,13 @@ export function coverageOf(counts: SimulationCounts): Coverage {
       withinSeeds,
     })),
     // All simulated nodes have the same version of the state machine, so none stops applying. Scenario S99 covers that.
-    // A simulated full disk fails its writes. spec/node/full-disk.spec.ts covers a storage that waits for space.
-    // Simulated disks rot only while their node is down, and have no size. spec/node/engine/snapshots/repairs.spec.ts and
+    // A simulated full disk fails its writes. spec/node/full-disk.integration.spec.ts covers a storage that waits for space.
+    // Simulated disks rot only while their node is down, and have no size. spec/node/engine/snapshots/repairs.integration.spec.ts and
     // spec/node/disk-use.integration.spec.ts cover the rest.
     // `InitialIgnored` would be a false alarm, which fails the run. spec/store/reducer covers it. `TimersNotMigrated` needs SQLite.
     // Simulated states can be compared, have their times, and get no backup while in doubt. See spec/node/comparison.
     // Simulated clients have the rights that they need, and no schedule rests for a minute. spec/events covers both.
-    // Only `plan.endsWithMistake` restores a node, or is sure to delay an election. spec/testing/mistakes.spec.ts sets it.
+    // Only `plan.endsWithMistake` restores a node, or is sure to delay an election. spec/testing/mistakes.integration.spec.ts sets it.
     // No simulated node saves a backup to a file. spec/cli/backup.integration.spec.ts covers that.
     // The simulated programs give no cause for a process warning. spec/events/warnings.integration.spec.ts covers `WarningRaised`.
     // No simulated client has a `presence`. The table of disturbances covers `PresenceLost`.
