@@ -71,6 +71,8 @@ export class ProposalIndeterminateError extends RaftError {
  * A store refused an action: its reducer or transaction threw an exception, or the reducer returned no state. The action
  * is in the log, but did not change the state. `cause` is the exception.
  *
+ * The exception of a bug, such as a `TypeError`, may quote any user's data. So `message` and `reason` then have a fixed text.
+ *
  * `cause` is missing if the member has caught up from a snapshot, and so never ran the reducer for that action.
  */
 export class ActionRefusedError extends RaftError {
@@ -95,14 +97,16 @@ export class ResultLostError extends RaftError {
   override readonly name = "ResultLostError";
   override readonly code = "RAFT_RESULT_LOST";
 
+  /** @param reason takes the place of the message of `cause`. */
   constructor(
     readonly index: LogIndex,
     readonly term: Term,
     options: ErrorOptions = {},
+    reason?: string,
   ) {
     const why =
       "cause" in options
-        ? `\`result\` failed: ${messageOf(options.cause)}`
+        ? `\`result\` failed: ${reason ?? messageOf(options.cause)}`
         : "`result` failed or is missing on another node";
     super(`the action has taken effect, so don't dispatch it again; only its result is lost, because ${why}`, options);
   }

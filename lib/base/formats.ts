@@ -57,9 +57,25 @@ export const DEFERRAL_FORMAT = 6;
 /** A `fire` entry parks a reducer's timer whose exception looks like a bug. One of `TIME_FORMAT` drops it. */
 export const PARKING_FORMAT = 7;
 
+/**
+ * A reducer can't change a `Date` of the state, or add a getter or a symbol key. Its bugs are stored without their text,
+ * and park its timers (store/exceptions.ts). A snapshot keeps shared objects shared.
+ *
+ * Once a command of this format has reached the state machine, these rules hold for all later entries. So only the first
+ * commands after the agreement have it. Otherwise, such a command is like one of `KEY_BYTES_FORMAT`.
+ */
+export const STRICT_FORMAT = 8;
+/** A `Buffer` stays one in a command, a result, a timer and the journal of the pipes. */
+export const LOGGED_BUFFER_FORMAT = 8;
+
 /** True if the sessions treat a `command` of this format by the rules of format 3. */
 export function hasPrototypeRules(format: unknown): boolean {
-  return format === PROTOTYPE_FORMAT || format === SCHEMA_RULES_FORMAT || format === KEY_BYTES_FORMAT;
+  return format === PROTOTYPE_FORMAT || format === SCHEMA_RULES_FORMAT || hasKeyBytes(format);
+}
+
+/** True if a `command` of this format may name the limit on the bytes of all keys. */
+export function hasKeyBytes(format: unknown): boolean {
+  return format === KEY_BYTES_FORMAT || format === STRICT_FORMAT;
 }
 
 /**

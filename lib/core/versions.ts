@@ -15,7 +15,7 @@ import type { VersionReportInput } from "./turn.js";
  * The highest format of rxraft that this build reads. Raise it for every new message, field, record or command, and
  * list what it adds in base/formats.ts and in CHANGELOG.md.
  */
-export const FORMAT = 7;
+export const FORMAT = 8;
 
 /**
  * The lowest format that this build needs for writing. A member asks for it by itself, and holds its proposals until the

@@ -19,7 +19,7 @@ import { StatementRunner } from "./statements/runner.js";
 
 interface EffectsParts extends Pick<
   ApplyContext,
-  "program" | "access" | "slow" | "bugs" | "tracker" | "journal" | "onDiverged"
+  "program" | "access" | "slow" | "bugs" | "keepsBuffers" | "tracker" | "journal" | "onDiverged"
 > {
   readonly clock: Pick<Clock, "schedule">;
   readonly timers: TimerIndex;

@@ -1,6 +1,8 @@
 import { noop } from "rxjs";
 import type { Codec, StateMachine } from "../base/ports.js";
 import { onDiskInParts } from "../node/engine/databases/on-disk.js";
+import type { LogIndex } from "../core/entry.js";
+import { refusalAt } from "../store/exceptions.js";
 import type { Host, StoreKind } from "../store/kind.js";
 import { type Reduced, shortenedForKey } from "../store/reducer/replicated-machine.js";
 import { ActionGaps } from "../store/sessions/action-gaps.js";
@@ -8,12 +10,11 @@ import { Refusals } from "../store/sessions/refusals.js";
 import type { SessionCommand } from "../store/sessions/session-command.js";
 import type { MemberProgram, SqliteState } from "./base/program.js";
 import { DatabaseMember } from "./database-member.js";
-import { actionCodec, callOf, newCallOf, outcomeCodec, valueCodec } from "./entries/calls.js";
+import { actionCodec, newCallOf, outcomeCodec, valueCodec } from "./entries/calls.js";
 import { isKind } from "./entries/effects.js";
 import { actionIn } from "./entries/transitions.js";
 import type { SqliteMachine } from "./machine.js";
 import type { SqliteMember } from "./store.js";
-import { isSqlBatch } from "./writing/trial/sql-batch.js";
 
 type Member<A> = SqliteMember<A> & { readonly database: DatabaseMember };
 
@@ -30,10 +31,11 @@ export function databaseKind<A>(
     machine: onDiskInParts(machine, machine) as StateMachine<A, Reduced, void, SqliteState>,
     inLog: {
       timers: machine.timers,
-      refusals: new Refusals(
-        (command) => actionIn(command) !== null,
-        (command) => isKind("effect", command),
-      ),
+      refusals: new Refusals({
+        isAction: (command) => actionIn(command) !== null,
+        hasOutcome: (command) => isKind("effect", command),
+        told: toldOutcome,
+      }),
       actionGaps: new ActionGaps(machine.current, ({ command }) => actionIn(command) !== null),
       type: "database",
       hasContext: true,
@@ -69,10 +71,10 @@ function memberOf<A>(host: Host, machine: SqliteMachine, program: MemberProgram)
 
     actionCodec: actionCodec as Codec<A>,
     format: 0,
-    commandOf: (action, user) => newCallOf(program, action, user),
-    ownCommandOf: (action, user) => (isSqlBatch(action) ? action : callOf(program, action, user)),
+    commandOf: (action, user, hasOptions) => newCallOf(program, action, user, hasOptions),
     valueCodec,
     exceptions: machine.exceptions,
+    toldOutcome,
     refuser: "store",
 
     queryContext: (_state, user) => ({ sql: machine.sql, orm: machine.access.orm, user }),
@@ -86,4 +88,8 @@ function memberOf<A>(host: Host, machine: SqliteMachine, program: MemberProgram)
     },
     needsMigration: (error) => database.needsMigration(error),
   };
+}
+
+function toldOutcome(outcome: Reduced, index: LogIndex): Reduced {
+  return outcome.ok ? outcome : { ok: false, message: refusalAt(outcome.message, index) };
 }

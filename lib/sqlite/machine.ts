@@ -63,6 +63,8 @@ export interface MachineMember {
   readonly equalIndex: LogIndex;
   /** What the idempotency keys take in a checkpoint. */
   readonly keyBytes: number;
+  /** True if the cluster has `LOGGED_BUFFER_FORMAT`. */
+  readonly keepsBuffers: boolean;
   noteBasis(basis: Basis, wasStale: boolean, entry: LogId): void;
 }
 
@@ -496,6 +498,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
         access: this.access,
         slow: this.slow,
         bugs: this.bugs,
+        keepsBuffers: () => this.member?.keepsBuffers === true,
         tracker: this.tracker,
         onSchemaChecked: (stopsWrites) => this.schemaStopsWrites.next(stopsWrites),
         journal: this.journaling,

@@ -16,15 +16,17 @@ import { ConfigError } from "../base/errors.js";
 import { type Limits, limitsOf } from "../base/limits.js";
 import { guarded } from "../events/guard.js";
 import type { Connected, StoreSettings } from "../store/connect.js";
+import { refusalAt } from "../store/exceptions.js";
 import type { Dispatched, DispatchOptions } from "../store/interface.js";
 import type { StoreMember } from "../store/kind.js";
 import type { NoQueries } from "../store/queries/interface.js";
 import { shortRefusal } from "../store/sessions/refusals.js";
+import type { CommandOf } from "../store/sessions/store-session.js";
 import { iterable } from "../events/iteration.js";
 import { type ActionsOptions, type CommittedAction, ReplicatedStore } from "../store/store.js";
 import type { UserOptions } from "../store/user-option.js";
 import { isKind } from "./entries/effects.js";
-import { newCallOf } from "./entries/calls.js";
+import { callOf, newCallOf } from "./entries/calls.js";
 import type { PlainSql, StoreCalls } from "./base/plain-sql.js";
 import type {
   ActionOf,
@@ -120,8 +122,10 @@ export class SqliteStore<T extends AnyTransactions = DatabaseTransactions, Q = N
    */
   override dispatch(action: ActionOf<T>, options?: DispatchOptions & UserOptions): Promise<Dispatched<ResultOf<T>>> {
     return this.node.internals.calls.count("write", async () => {
-      newCallOf(this.sqlite.program, action); // only an action may pass, never a ready-made entry
-      return this.submit(action, options);
+      const { program } = this.sqlite;
+      const hasOptions = options !== undefined;
+      newCallOf(program, action, "", hasOptions); // only an action may pass, never a ready-made entry
+      return this.submit(action, options, (copy, user) => Object.assign(callOf(program, copy, user), { hasOptions }));
     });
   }
 
@@ -162,7 +166,7 @@ export class SqliteStore<T extends AnyTransactions = DatabaseTransactions, Q = N
   override actions(options: ActionsOptions = {}): Observable<CommittedAction<ActionOf<T>>> {
     const read = (given: ActionsOptions): Observable<CommittedAction<ActionOf<T>>> =>
       super.actions(given).pipe(
-        map((each) => ({ ...each, ...loggedRefusalIn(each.action), action: actionIn(each.action) })),
+        map((each) => ({ ...each, ...loggedRefusalIn(each), action: actionIn(each.action) })),
         filter((each): each is CommittedAction<ActionOf<T>> & typeof each => each.action !== null),
       );
     return iterable(read, options);
@@ -188,8 +192,12 @@ export class SqliteStore<T extends AnyTransactions = DatabaseTransactions, Q = N
     return read({ ...given, timeoutMs: Math.max(1, limits.deadline - clock.now()) });
   }
 
-  private submit(action: ActionOf<T>, options: DispatchOptions & UserOptions = {}): Promise<Dispatched<ResultOf<T>>> {
-    return new Promise((resolve, reject) => this.session.dispatch(action, options, { resolve, reject }));
+  private submit(
+    action: ActionOf<T>,
+    options: DispatchOptions & UserOptions = {},
+    commandOf?: CommandOf<ActionOf<T>>,
+  ): Promise<Dispatched<ResultOf<T>>> {
+    return new Promise((resolve, reject) => this.session.dispatch(action, options, { resolve, reject }, commandOf));
   }
 
   /** Returns no answer before the migrations. */
@@ -207,6 +215,7 @@ export class SqliteStore<T extends AnyTransactions = DatabaseTransactions, Q = N
 }
 
 /** An entry of `openDatabase` has its outcome, however old it is. */
-function loggedRefusalIn(entry: unknown): Pick<CommittedAction<never>, "refusal"> {
-  return isKind("effect", entry) && !entry.outcome.ok ? { refusal: shortRefusal(entry.outcome.message) } : {};
+function loggedRefusalIn({ action: entry, index }: CommittedAction<unknown>): Pick<CommittedAction<never>, "refusal"> {
+  if (!isKind("effect", entry) || entry.outcome.ok) return {};
+  return { refusal: shortRefusal(refusalAt(entry.outcome.message, index)) };
 }

@@ -1,7 +1,7 @@
+import { noop } from "rxjs";
 import { OverloadedError } from "../base/errors.js";
 import type { Codec } from "../base/ports.js";
 import { digestOf } from "../base/codec/digest.js";
-import { lenientCommandCodec } from "../base/codec/index.js";
 import type { Capacity } from "./coordination/user-counts.js";
 import type { WillOwner, Timer, TimerTable } from "./coordination/timer-table.js";
 import type { LogIndex } from "../core/entry.js";
@@ -46,14 +46,25 @@ export interface EntryContext {
 export class Contexts<A> {
   /** See `Migrator.timelessAt`. */
   timelessAt: LogIndex = 0;
-  private readonly codec = lenientCommandCodec<A>();
   /** `payer` is the user whose share the new timers take. Null while no reducer runs. */
   private running: { readonly entryContext: EntryContext; readonly index: LogIndex; readonly payer: string } | null =
     null;
   /** The timers of one entry share its random numbers. */
   private drawn = { index: 0, count: 0 };
+  /** As it was when the latest `run` began. */
+  private drawnBefore = this.drawn;
 
-  constructor(private readonly timers: TimerTable) {}
+  private readonly timerCalls: Pick<ReducerContext<A>, "at" | "whenGone" | "cancel">;
+
+  constructor(
+    private readonly timers: TimerTable,
+    private readonly codec: Codec<A>,
+  ) {
+    this.timerCalls = timerCalls<A>((call) => {
+      const { entryContext, payer } = this.current(call);
+      return { client: entryContext.client, payer, timers };
+    }, codec);
+  }
 
   /** If `work` throws, the timers stay as they were. */
   run<T>(entryContext: EntryContext, index: LogIndex, payer: string, work: (context: ReducerContext<A>) => T): T {
@@ -61,6 +72,7 @@ export class Contexts<A> {
     const { random } = this;
     const { at, whenGone, cancel } = this.timerCalls;
     this.running = { entryContext, index, payer };
+    this.drawnBefore = this.drawn;
     const context = { now, user, client: client?.id ?? 0, random, at, whenGone, cancel };
     if (now === 0)
       Object.defineProperty(context, "now", {
@@ -72,6 +84,13 @@ export class Contexts<A> {
     } finally {
       this.running = null;
     }
+  }
+
+  /** The context of the latest `run` for running its action once more: it sets no timer, and repeats the random numbers. */
+  inert({ now, user, client, seed }: EntryContext, index: LogIndex): ReducerContext<A> {
+    let count = this.drawnBefore.index === index ? this.drawnBefore.count : -1;
+    const random = (): number => randomOf(seed, index, (count += 1));
+    return { now, user, client: client?.id ?? 0, random, at: noop, whenGone: noop, cancel: noop };
   }
 
   actionOf({ payload }: Timer): A {
@@ -91,19 +110,18 @@ export class Contexts<A> {
   private readonly random = (): number => {
     const { entryContext, index } = this.current("random");
     this.drawn = { index, count: index === this.drawn.index ? this.drawn.count + 1 : 0 };
-    const { high, low } = digestOf([entryContext.seed, index, this.drawn.count]);
-    return ((high >>> 11) * 2 ** 32 + (low >>> 0)) / 2 ** 53;
+    return randomOf(entryContext.seed, index, this.drawn.count);
   };
-
-  private readonly timerCalls = timerCalls<A>((call) => {
-    const { entryContext, payer } = this.current(call);
-    return { client: entryContext.client, payer, timers: this.timers };
-  }, this.codec);
 
   private current(call: string): NonNullable<Contexts<A>["running"]> {
     if (this.running === null) throw new TypeError(`${call}() works only while the reducer runs`);
     return this.running;
   }
+}
+
+function randomOf(seed: number, index: LogIndex, count: number): number {
+  const { high, low } = digestOf([seed, index, count]);
+  return ((high >>> 11) * 2 ** 32 + (low >>> 0)) / 2 ** 53;
 }
 
 /** Whose timers a running action sets, and where. */

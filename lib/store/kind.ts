@@ -79,14 +79,14 @@ export interface StoreMember<S, A> {
   readonly actionCodec: Codec<A>;
   /** See `SessionSettings.format`. */
   readonly format: number;
-  /** Makes the command for the action of a client. */
-  readonly commandOf: (action: unknown, user: string) => unknown;
-  /** Like `commandOf`, for a `dispatch` of this member that names a user. */
-  readonly ownCommandOf: (action: A, user: string) => unknown;
+  /** Makes the command for the action of a client. @param hasOptions see misplaced-options.ts. */
+  readonly commandOf: (action: unknown, user: string, hasOptions: boolean) => unknown;
   /** Decodes the `value` of a dispatch; null if it has none. */
   readonly valueCodec: Codec<unknown> | null;
   /** The latest exceptions of actions, by index. They are not replicated: a stack differs from node to node. */
   readonly exceptions: Pick<ReadonlyMap<LogIndex, unknown>, "has" | "get">;
+  /** Turns the stored outcome of an action into the one that its caller gets, which never has the text of a bug. */
+  readonly toldOutcome: (outcome: Reduced, index: LogIndex) => Reduced;
   /** Whom an `ActionRefusedError` names, if the store has no reducer. */
   readonly refuser: "store" | undefined;
 

@@ -1,4 +1,11 @@
 import { textOf } from "../base/errors.js";
+import type { LogIndex } from "../core/entry.js";
+import { kindOfException, unexpectedAt } from "./exceptions.js";
+
+/** Like `refusalMessageOf`, but without the text of a bug. */
+export function safeRefusalOf(thrown: unknown, index: LogIndex): string {
+  return kindOfException(thrown) === "bug" ? unexpectedAt(index) : textOf(refusalMessageOf(thrown));
+}
 
 /**
  * The message of an exception that refuses a logged entry. Every member stores it with the outcome, so this rule must

@@ -270,7 +270,7 @@ describe("a refused action", () => {
   });
 
   test("is remembered with the beginning of its message, until 8 MiB of later ones have come", () => {
-    const refusals = new Refusals();
+    const refusals = new Refusals({ told: (outcome) => outcome });
     const outcome = { ok: false, message: "x".repeat(1 << 20) } as const;
     for (let index = 1; index <= 10_000; index += 1) refusals.noteBatch([{ index, term: 1, command: 0 }], [outcome]);
     expect([1, 5_000, 7_000, 10_000].map((index) => refusals.at(index)?.length)).toEqual([

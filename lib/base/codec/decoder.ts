@@ -1,9 +1,11 @@
 import { concatBytes } from "../chunks.js";
 import { EncodingError } from "../errors.js";
 import { EXTENSION } from "./encoder.js";
+import { freezeDate } from "./frozen-date.js";
 import { bodyBytes, headerBytes, headerNumber } from "./items.js";
 import { STRICT } from "./plain-data.js";
 import type { RowsBuilder } from "./rows.js";
+import type { ReadObjects } from "./sharing.js";
 
 /** An array or map whose children are being read. */
 interface OpenContainer {
@@ -16,6 +18,14 @@ interface OpenContainer {
   key: string | null;
   /** Null unless the array has turned out to be a table. `container` then holds the latest key. */
   readonly rows: RowsBuilder | null;
+  /** For a table: how many objects have been numbered before its rows. */
+  readonly objectCount: number;
+}
+
+/** Makes what only a stored state contains. */
+interface OfState {
+  readonly newTable: () => RowsBuilder;
+  readonly objects: ReadObjects;
 }
 
 /** Refuses invalid UTF-8, and keeps a leading U+FEFF. */
@@ -52,21 +62,20 @@ export class Decoder {
   #values = 0;
   #isComplete = false;
   #result: unknown = undefined;
+  /** The tables whose rows follow the whole value, which is then in `#result` already. */
+  readonly #laterTables: { readonly rows: RowsBuilder; readonly size: number }[] = [];
   /** Recent ASCII keys by their hash. V8 sets a property much faster if it has seen that very string as a key before. */
   #keys: string[] | null = null;
 
   /**
    * @param maxValues the most values and map keys of one input. It limits the memory that decoding uses.
-   * @param mode `frozen` freezes all arrays and objects of the result. Each `Uint8Array` is a copy in both modes.
-   * @param ofState makes what only a stored state contains. Without it, that is refused, and a page's bundle lacks the code.
+   * @param mode `frozen` freezes all arrays, objects and dates of the result. Each `Uint8Array` is a copy in both modes.
+   * @param ofState without it, tables and shared objects are refused, and a page's bundle lacks their code.
    */
   constructor(
     private readonly maxValues: number,
     private readonly mode: "copies" | "frozen",
-    private readonly ofState?: {
-      readonly newTable: (() => RowsBuilder) | undefined;
-      readonly bufferOf: typeof bufferOf;
-    },
+    private readonly ofState?: OfState,
     private readonly grammar = STRICT,
   ) {}
 
@@ -131,6 +140,7 @@ export class Decoder {
     if (token >= 0x80 && token < 0xa0) this.#openContainer(token < 0x90, token & 0x0f);
     else if (token >= 0xdc && token < 0xe0) this.#openContainer(token >= 0xde, this.#headerNumber(body));
     else if (token === 0xd4 && this.#bytes[body] === EXTENSION.table) this.#openTable();
+    else if (token === 0xd6 && this.#bytes[body] === EXTENSION.laterTable) this.#addLaterTable(body + 1);
     else this.#add(this.#readScalar(token, body, end));
   }
 
@@ -138,17 +148,41 @@ export class Decoder {
   #openTable(): void {
     const open = this.#open;
     const isFirst = open?.added === 0 && Array.isArray(open.container) && open.count % 2 === 1;
-    if (!isFirst || this.ofState?.newTable === undefined) throw this.#malformed("table that is not allowed");
-    this.#open = { ...open, depth: 0, container: [], rows: this.ofState.newTable() };
+    if (!isFirst) throw this.#malformed("table that is not allowed");
+    this.#openRows(open.parent, this.#newTable(), (open.count - 1) / 2);
+  }
+
+  #addLaterTable(start: number): void {
+    const rows = this.#newTable();
+    const size = this.#view.getUint32(start);
+    if (size === 0) rows.finish();
+    else this.#laterTables.push({ rows, size });
+    this.#add(this.#numbered(rows.table));
+  }
+
+  #newTable(): RowsBuilder {
+    if (this.ofState === undefined) throw this.#malformed("table that is not allowed");
+    return this.ofState.newTable();
+  }
+
+  /** The first child stands for the extension `table`. */
+  #openRows(parent: OpenContainer | null, rows: RowsBuilder, size: number): void {
+    const objectCount = this.ofState?.objects.count ?? 0;
+    this.#open = { parent, depth: 0, container: [], count: 1 + 2 * size, added: 0, key: null, rows, objectCount };
     this.#add(null);
+  }
+
+  #numbered<T extends object>(value: T): T {
+    this.ofState?.objects.add(value);
+    return value;
   }
 
   #openContainer(isMap: boolean, count: number): void {
     const depth = (this.#open?.depth ?? 0) + 1;
     if (depth > this.grammar.maxDepth) throw this.#malformed(`nested deeper than ${this.grammar.maxDepth}`);
-    const container = isMap ? {} : new Array<unknown>(Math.min(count, MAX_PREALLOCATED));
+    const container = this.#numbered(isMap ? {} : new Array<unknown>(Math.min(count, MAX_PREALLOCATED)));
     if (count === 0) this.#add(this.#closed(container));
-    else this.#open = { parent: this.#open, depth, container, count, added: 0, key: null, rows: null };
+    else this.#open = { parent: this.#open, depth, container, count, added: 0, key: null, rows: null, objectCount: 0 };
   }
 
   /** Adds a value to the innermost container. If this completes the container, adds the container to its parent. */
@@ -158,7 +192,10 @@ export class Decoder {
       if (Array.isArray(container)) {
         if (rows === null) container[open.added] = value;
         else if (open.added % 2 === 1) container[0] = value;
-        else if (open.added > 0) rows.add(container[0], value);
+        else if (open.added > 0) {
+          rows.add(container[0], value);
+          (this.ofState as OfState).objects.count = open.objectCount;
+        }
       } else if (key !== null) {
         container[key] = value;
         open.key = null;
@@ -174,8 +211,10 @@ export class Decoder {
       value = rows === null ? this.#closed(container) : rows.finish();
       this.#open = open.parent;
     }
-    this.#isComplete = true;
-    this.#result = value;
+    this.#result ??= value;
+    const later = this.#laterTables.pop();
+    if (later === undefined) this.#isComplete = true;
+    else this.#openRows(null, later.rows, later.size);
   }
 
   /** Once the object has the property, assigning to it no longer sets the prototype. */
@@ -202,7 +241,7 @@ export class Decoder {
       case 0xc4:
       case 0xc5:
       case 0xc6:
-        return new Uint8Array(this.#bytes.buffer, this.#bytes.byteOffset + body, end - body).slice();
+        return this.#numbered(new Uint8Array(this.#bytes.buffer, this.#bytes.byteOffset + body, end - body).slice());
       case 0xca:
         return this.#view.getFloat32(this.#at + 1);
       case 0xcb:
@@ -259,13 +298,14 @@ export class Decoder {
     const start = body + 1;
     const size = end - start;
     if (type === EXTENSION.utf16 && size % 2 === 0) return readUtf16(view, start, end);
-    if (type === EXTENSION.buffer && this.ofState !== undefined)
-      return this.ofState.bufferOf(this.#bytes.subarray(start, end));
+    if (type === EXTENSION.buffer) return this.#numbered(bufferOf(this.#bytes.subarray(start, end)));
+    const shared = type === EXTENSION.reference && size === 4 && this.ofState?.objects.at(view.getUint32(start));
+    if (shared) return shared;
     if (token === 0xcf) return view.getBigUint64(this.#at + 1);
     if (token === 0xd3) return view.getBigInt64(this.#at + 1);
     if (type === EXTENSION.undefined && size === 1) return undefined;
     const date = new Date(type === EXTENSION.timestamp ? readTimestampMs(view, start, size) : NaN);
-    if (!Number.isNaN(date.getTime())) return date;
+    if (!Number.isNaN(date.getTime())) return this.#numbered(this.mode === "frozen" ? freezeDate(date) : date);
     throw this.#malformed(`type 0x${token.toString(16)} that is not allowed`);
   }
 
@@ -312,10 +352,9 @@ function readAscii(bytes: Uint8Array, start: number, end: number): string | null
 }
 
 /** Copies the bytes into a `Buffer` with memory of its own, so that a small one does not keep a shared pool alive. */
-export function bufferOf(bytes: Uint8Array): Uint8Array {
+function bufferOf(bytes: Uint8Array): Uint8Array {
   const { Buffer } = globalThis as { readonly Buffer?: { from(memory: ArrayBuffer): Uint8Array } };
-  if (Buffer === undefined)
-    throw new EncodingError("the state contains a Buffer, which only Node.js has; let the reducer use a Uint8Array");
+  if (Buffer === undefined) throw new EncodingError("the value has a Buffer, which only Node.js has; use a Uint8Array");
   return Buffer.from(new Uint8Array(bytes).buffer);
 }
 

@@ -2,19 +2,36 @@ import { EncodingError } from "../errors.js";
 import { Output } from "./output.js";
 import { HOLE, isBuffer, kindOf, notPlainData, problemOf, PROTO_KEY, STRICT, TOO_DEEP } from "./plain-data.js";
 import { Rows } from "./rows.js";
+import type { WrittenObjects } from "./sharing.js";
 
 /**
  * The MessagePack extension types that rxraft uses. Only `timestamp` is part of the MessagePack standard. A table
  * is an array of the extension `table`, and then of each key and its row.
+ *
+ * A state with shared objects (see sharing.ts) has two more, each with a u32. A `reference` has the number of an object.
+ * A `laterTable` has the size of a table, whose keys and rows follow the whole state.
  */
-export const EXTENSION = Object.freeze({ undefined: 0, utf16: 1, buffer: 2, table: 3, timestamp: 0xff });
+export const EXTENSION = Object.freeze({
+  undefined: 0,
+  utf16: 1,
+  buffer: 2,
+  table: 3,
+  reference: 4,
+  laterTable: 5,
+  timestamp: 0xff,
+});
+
+/** A value has more parts than its codec takes. Unlike other `EncodingError`s, this one quotes none of its keys. */
+export class TooManyPartsError extends EncodingError {}
 
 /** Half of a surrogate pair, as in `"😀".slice(1)`. UTF-8 has no encoding for it. */
 const LONE_SURROGATE = /\p{Surrogate}/u;
 const UTF8 = new TextEncoder();
 
 /** What only a stored state needs. The caller passes it, so that a page's bundle lacks the code. */
-export const OF_STATE = { cellsOf, isBuffer };
+export const OF_STATE = { cellsOf };
+
+type OfState = typeof OF_STATE & { readonly objects?: WrittenObjects };
 
 /** An array or object whose children are being written. */
 interface OpenContainer {
@@ -25,7 +42,7 @@ interface OpenContainer {
   readonly cells: Iterator<unknown> | null;
   /** A row counts its depth anew, so that a table may be anywhere in a state. */
   readonly depth: number;
-  readonly count: number;
+  count: number;
   written: number;
 }
 
@@ -37,7 +54,8 @@ export class Encoder {
   readonly #out = new Output();
   readonly #stack: OpenContainer[] = [];
   #values = 0;
-  #ofState: typeof OF_STATE | undefined;
+  #ofState: OfState | undefined;
+  #keepsBuffers = false;
 
   /**
    * @param maxValues the limit on the total number of nested values and object keys in one input.
@@ -53,17 +71,20 @@ export class Encoder {
   /**
    * @param reserveBytes leaves this many bytes at the beginning of the result, for the caller to fill.
    * @param maxBytes ends the work on a result that is far longer than this. The caller checks the exact length.
+   * @param keepsBuffers without it, a `Buffer` is written like any `Uint8Array`.
    * @throws {EncodingError} if the value is not plain data.
    * @throws {CommandTooLargeError} see `maxBytes`.
    */
-  encode(value: unknown, reserveBytes = 0, maxBytes = Infinity): Uint8Array {
+  encode(value: unknown, reserveBytes = 0, maxBytes = Infinity, keepsBuffers = false): Uint8Array {
+    this.#keepsBuffers = keepsBuffers;
     this.#begin(value, reserveBytes, maxBytes);
     return this.#nextSlice(Infinity);
   }
 
   /** Like `encode`, but yields the result in slices. Each slice except the last has at least `sliceBytes` bytes. */
-  *slices(value: unknown, sliceBytes: number, ofState?: typeof OF_STATE): Generator<Uint8Array> {
+  *slices(value: unknown, sliceBytes: number, ofState?: OfState): Generator<Uint8Array> {
     this.#ofState = ofState;
+    this.#keepsBuffers = ofState !== undefined;
     this.#begin(value, 0, Infinity);
     do yield this.#nextSlice(sliceBytes);
     while (this.#stack.length > 0);
@@ -76,6 +97,8 @@ export class Encoder {
     out.begin(maxBytes);
     out.reserve(reserveBytes);
     for (let i = 0; i < reserveBytes; i += 1) out.byte(0);
+    // The rows of all tables wait at the bottom of the stack.
+    if (this.#ofState?.objects) this.#openCells(0, this.#ofState.objects.cells());
     this.#write(value);
   }
 
@@ -112,6 +135,8 @@ export class Encoder {
     if (typeof value === "boolean") return this.#out.byte(value ? 0xc3 : 0xc2);
     if (value === null) return this.#out.byte(0xc0);
     if (value === undefined) return this.#writeHeader(0xd4, 2, EXTENSION.undefined << 8);
+    const number = typeof value === "object" ? this.#ofState?.objects?.find(value) : undefined;
+    if (number !== undefined) return this.#writeNumbered(EXTENSION.reference, number);
     switch (this.kindOfValue(value)) {
       case "primitive":
         return this.#writeBigint(value as bigint); // all other primitives were handled above
@@ -129,8 +154,7 @@ export class Encoder {
       case "date":
         return this.#writeDate(Number(value));
       case null:
-        if (this.#ofState && value instanceof Rows)
-          return this.#openTable(2 * value.size, this.#ofState.cellsOf(value));
+        if (this.#ofState && value instanceof Rows) return this.#writeTable(value, this.#ofState);
         throw this.#refusal(problemOf(value));
     }
   }
@@ -141,17 +165,31 @@ export class Encoder {
     if (depth > this.grammar.maxDepth) throw this.#refusal(TOO_DEEP);
     this.#values += keys === null ? count : 2 * count;
     if (this.#values > this.maxValues)
-      throw new EncodingError(`the value has more than ${this.maxValues} parts; ${this.adviceOnParts}`);
+      throw new TooManyPartsError(`the value has more than ${this.maxValues} parts; ${this.adviceOnParts}`);
     if (count < 16) this.#out.byte((keys === null ? 0x90 : 0x80) + count);
     else if (count <= 0xffff) this.#writeHeader(keys === null ? 0xdc : 0xde, 2, count);
     else this.#writeHeader(keys === null ? 0xdd : 0xdf, 4, count);
     stack.push({ container: container as OpenContainer["container"], keys, cells: null, depth, count, written: 0 });
   }
 
-  #openTable(count: number, cells: Iterator<unknown>): void {
-    this.#writeHeader(0xdd, 4, 1 + count);
-    this.#writeHeader(0xd4, 2, EXTENSION.table << 8);
+  #writeTable(table: Rows, { objects, cellsOf }: OfState): void {
+    if (objects === undefined) {
+      this.#writeHeader(0xdd, 4, 1 + 2 * table.size);
+      this.#writeHeader(0xd4, 2, EXTENSION.table << 8);
+      return this.#openCells(2 * table.size, cellsOf(table));
+    }
+    this.#writeNumbered(EXTENSION.laterTable, table.size);
+    objects.postpone(table);
+    (this.#stack[0] as OpenContainer).count += 2 * table.size;
+  }
+
+  #openCells(count: number, cells: Iterator<unknown>): void {
     this.#stack.push({ container: {}, keys: null, cells, depth: 0, count, written: 0 });
+  }
+
+  #writeNumbered(extension: number, number: number): void {
+    this.#out.byte(0xd6);
+    this.#writeHeader(extension, 4, number);
   }
 
   #writeNumber(value: number): void {
@@ -224,7 +262,7 @@ export class Encoder {
 
   #writeBytes(bytes: Uint8Array): void {
     const out = this.#out;
-    const isExtension = this.#ofState?.isBuffer(bytes);
+    const isExtension = this.#keepsBuffers && isBuffer(bytes);
     out.reserve(6 + bytes.length, bytes.length);
     this.#writeShortest(isExtension ? 0xc7 : 0xc4, bytes.length);
     if (isExtension) out.byte(EXTENSION.buffer);

@@ -1,9 +1,10 @@
 import { CommandTooLargeError } from "../errors.js";
 import { type Codec, encodeToBytes } from "../ports.js";
-import { bufferOf, Decoder } from "./decoder.js";
+import { Decoder } from "./decoder.js";
 import { Encoder, OF_STATE } from "./encoder.js";
 import { type Grammar, isSet, type kindOf, kindOfCopied, MAX_DEPTH, STRICT } from "./plain-data.js";
 import type { RowsBuilder } from "./rows.js";
+import { ReadObjects, WrittenObjects } from "./sharing.js";
 
 /** The most values and keys that a command may have. */
 const MAX_COMMAND_VALUES = 1_000_000;
@@ -18,8 +19,9 @@ const SLICE_BYTES = 32 << 10;
  * The default codec of commands and results: MessagePack. The same bytes give the same value on every node.
  *
  * It preserves null, `undefined`, booleans, all numbers, all strings, 64-bit `bigint`, `Date`, `Uint8Array`, arrays and
- * plain objects. Only the enumerable string keys of an object are encoded, as in JSON. A `Buffer` arrives as a
- * `Uint8Array`, and an object without a prototype arrives as a plain object.
+ * plain objects. Only the enumerable string keys of an object are encoded, as in JSON. An object without a
+ * prototype arrives as a plain object. A `Buffer` arrives as a `Uint8Array`, except in the commands of a cluster that has
+ * format 8.
  *
  * `encode` throws an `EncodingError` for any other value, such as a `Map`, a function or an instance of your own class.
  * It also throws for a `__proto__` key, more than 64 levels of nesting, or more than a million values and keys.
@@ -79,11 +81,11 @@ function hasGetterOrToJson(object: object | null): boolean {
 function codecOf<T>(kindOfValue: typeof kindOf, maxValues: number, grammar: Grammar, advice?: string): Codec<T> {
   const decoder = new Decoder(maxValues, "copies", undefined, grammar);
   let idle: Encoder | null = null;
-  const encode = boundedEncode((value: T, headBytes, maxBytes) => {
+  const encode = boundedEncode((value: T, headBytes, maxBytes, keepsBuffers) => {
     // A getter in `value` may call `encode` again. That nested call must not reuse the busy encoder.
     const encoder = idle ?? new Encoder(maxValues, kindOfValue, grammar, advice);
     idle = null;
-    const bytes = encoder.encode(value, headBytes, maxBytes);
+    const bytes = encoder.encode(value, headBytes, maxBytes, keepsBuffers);
     idle = encoder;
     return bytes;
   });
@@ -104,7 +106,7 @@ export function isOwnCodec(codec: { readonly encode: object; readonly decode: ob
 }
 
 /** Encodes a value after `headBytes` free bytes. May throw a `CommandTooLargeError` once the result exceeds `maxBytes`. */
-type BoundedEncode<T> = (value: T, headBytes: number, maxBytes: number) => Uint8Array;
+type BoundedEncode<T> = (value: T, headBytes: number, maxBytes: number, keepsBuffers: boolean) => Uint8Array;
 
 const BOUNDED = Symbol.for("rxraft.boundedEncode");
 
@@ -113,20 +115,33 @@ const BOUNDED = Symbol.for("rxraft.boundedEncode");
  * codec, so that `{ ...codec, encode }` does not inherit it.
  */
 export function boundedEncode<T>(encode: BoundedEncode<T>): Codec<T>["encode"] {
-  return Object.assign((value: T) => encode(value, 0, Infinity), { [BOUNDED]: encode });
+  return Object.assign((value: T) => encode(value, 0, Infinity, false), { [BOUNDED]: encode });
 }
 
 /**
  * Encodes a command with any codec. The codecs of rxraft give up on a command that is too long before it is encoded
  * whole.
  * @param headBytes leaves this many bytes at the beginning of the result, for the caller to fill.
+ * @param keepsBuffers makes a codec of rxraft decode a `Buffer` as one. Only members of `LOGGED_BUFFER_FORMAT` can.
  * @throws {CommandTooLargeError} if the result would be longer than `maxBytes`.
  */
-export function encodeCommand<T>(codec: Codec<T>, command: T, maxBytes: number, headBytes = 0): Uint8Array {
+export function encodeCommand<T>(
+  codec: Codec<T>,
+  command: T,
+  maxBytes: number,
+  headBytes = 0,
+  keepsBuffers = false,
+): Uint8Array {
   const bounded = (codec as { readonly encode: { readonly [BOUNDED]?: BoundedEncode<T> } }).encode[BOUNDED];
-  const bytes = bounded?.(command, headBytes, maxBytes) ?? encodeAndCopy(codec, command, headBytes);
+  const bytes = bounded?.(command, headBytes, maxBytes, keepsBuffers) ?? encodeAndCopy(codec, command, headBytes);
   if (bytes.length > maxBytes) throw new CommandTooLargeError(bytes.length, maxBytes);
   return bytes;
+}
+
+/** Returns a codec of rxraft whose `encode` keeps each `Buffer` while `isAllowed` says so. See `encodeCommand`. */
+export function keepingBuffers<T>(codec: Codec<T>, isAllowed = (): boolean => true): Codec<T> {
+  const encode = (value: T): Uint8Array => encodeCommand(codec, value, Infinity, 0, isAllowed());
+  return { encode, decode: (bytes) => codec.decode(bytes) };
 }
 
 /**
@@ -146,10 +161,18 @@ function encodeAndCopy<T>(codec: Codec<T>, command: T, headBytes: number): Uint8
  * Like `msgpackCodec().encode`, but yields the bytes in slices and does not limit the size of `value`. Slices are
  * encoded on demand, so `value` must not change until the iteration ends. A single string or `Uint8Array` is never
  * split.
- * @param isState takes tables, and makes `decodeFrozen` return a `Buffer` as a `Buffer`.
  */
-export function encodeInSlices(value: unknown, isState = false): Iterable<Uint8Array> {
-  return new Encoder(Infinity).slices(value, SLICE_BYTES, isState ? OF_STATE : undefined);
+export function encodeInSlices(value: unknown): Iterable<Uint8Array> {
+  return new Encoder(Infinity).slices(value, SLICE_BYTES);
+}
+
+/**
+ * Like `encodeInSlices`, but takes tables, and keeps each `Buffer`.
+ * @param keepsSharing see sharing.ts. Only members of `STRICT_FORMAT` can decode the result.
+ */
+export function encodeState(state: unknown, keepsSharing: boolean): Iterable<Uint8Array> {
+  const ofState = keepsSharing ? { ...OF_STATE, objects: new WrittenObjects() } : OF_STATE;
+  return new Encoder(Infinity).slices(state, SLICE_BYTES, ofState);
 }
 
 /** Like `viewCodec().decode`, but deeply freezes the value. */
@@ -160,12 +183,16 @@ export function frozenDecoder(): (bytes: Uint8Array) => unknown {
 
 /** Decodes one value from a stream, chunk by chunk, and deeply freezes the value. A chunk may end at any byte. */
 export async function decodeFrozen(chunks: AsyncIterable<Uint8Array>, newTable?: () => RowsBuilder): Promise<unknown> {
-  const decoder = new Decoder(Infinity, "frozen", { newTable, bufferOf });
+  const decoder = stateDecoder(newTable);
   for await (const chunk of chunks) decoder.push(chunk);
   return decoder.end();
 }
 
 /** Like `decodeFrozen`, for bytes that are at hand. */
 export function decodeFrozenAtOnce(bytes: Uint8Array, newTable?: () => RowsBuilder): unknown {
-  return new Decoder(Infinity, "frozen", { newTable, bufferOf }).decode(bytes);
+  return stateDecoder(newTable).decode(bytes);
+}
+
+function stateDecoder(newTable: (() => RowsBuilder) | undefined): Decoder {
+  return new Decoder(Infinity, "frozen", newTable && { newTable, objects: new ReadObjects() });
 }

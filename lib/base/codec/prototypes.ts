@@ -1,4 +1,6 @@
-import { freezeState, kindOf, MAX_DEPTH, type Tolerance } from "./plain-data.js";
+import { freezeState, type Tolerance } from "./freeze.js";
+import { isFrozenDate } from "./frozen-date.js";
+import { kindOf, MAX_DEPTH } from "./plain-data.js";
 
 function lacksPrototype(value: object): boolean {
   return Object.getPrototypeOf(value) === null;
@@ -6,21 +8,25 @@ function lacksPrototype(value: object): boolean {
 
 /**
  * Like `freezeState`, but the result has an ordinary copy of each object without a prototype, as `Object.groupBy` makes
- * it. A snapshot does the same, so all nodes have the same state.
+ * it. A snapshot does the same, so all nodes have the same state. It also copies each `Date` that `freezeDate` can't
+ * change.
  */
 export function freezeWithPrototypes<S>(state: S, previous?: S, tolerated?: Tolerance): S {
   let needsCopy = false as boolean;
   const has = (value: object): boolean =>
     tolerated?.has(value) === true || (lacksPrototype(value) && (needsCopy = true));
-  freezeState(state, previous, { ...tolerated, has });
+  const onFixedDate = (): void => void (needsCopy = true);
+  freezeState(state, previous, { ...tolerated, has, onFixedDate });
   return needsCopy ? freezeState(visit(state, previous, 0, new Map()) as S, previous, tolerated) : state;
 }
 
 /** Copies the objects without a prototype, and those that contain them. Skips what `previous` has at the same path. */
 function visit(value: unknown, previous: unknown, depth: number, results: Map<unknown, unknown>): unknown {
   const kind = kindOf(value);
+  if (kind === "date" && !Object.isExtensible(value) && !isFrozenDate(value as Date) && !results.has(value))
+    results.set(value, new Date(value as Date));
+  if (value !== previous && results.has(value)) return results.get(value);
   if (value === previous || (kind !== "array" && kind !== "object") || depth > MAX_DEPTH) return value;
-  if (results.has(value)) return results.get(value);
   results.set(value, value); // ends a cycle, which `freezeState` then refuses
   const before = Object(previous) as Readonly<Record<string, unknown>>;
   const entries = Object.entries(value as object);

@@ -28,6 +28,8 @@ export abstract class Rows {
 
 /** Takes the rows of a snapshot in the order of their keys, and then makes their table. */
 export interface RowsBuilder {
+  /** A state may contain it at once, but it works only after `finish`. */
+  readonly table: Rows;
   /** @throws if the key is no key. */
   add(key: unknown, row: unknown): void;
   finish(): Rows;

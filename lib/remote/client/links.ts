@@ -67,6 +67,7 @@ export class Links {
   readonly user: ClientUser;
   /** The credentials with which the store checks its connection. They are found in the async context of `connect`. */
   readonly identifyStore: Identify;
+  readonly peek: Identifier["peek"];
   /** The client's credentials in the latest request. A page that is being left can't wait for `identify`. */
   latest: Identity | undefined;
   /** That of the latest request in the async context of `connect`. */
@@ -87,6 +88,7 @@ export class Links {
     this.user = new ClientUser(settings.clock);
     this.user.refusals.subscribe(() => this.#noteOutage(true));
     this.#identifier = settings.identify ?? identifier({});
+    this.peek = this.#identifier.peek;
     this.identifyStore = inCurrentContext(() => this.#identifier("store", CREDENTIALS_MS, [this.closed.signal]));
     this.#position = settings.firstLink ?? Math.floor(settings.random() * links.length); // spreads the clients over the members
   }

@@ -19,6 +19,8 @@ export class Lookup {
   #pendingUntil = 0;
   /** How long the latest answer has taken. */
   #tookMs = 0;
+  /** True if the latest answer was a promise. */
+  #isAsync = false;
 
   constructor(
     private readonly option: string,
@@ -43,7 +45,7 @@ export class Lookup {
       }
       const startedAt = clientClock.now();
       let answer = ask();
-      if (typeof (answer as Partial<PromiseLike<unknown>> | null)?.then === "function") {
+      if (this.#noteAsync(answer)) {
         const own = new Interruption();
         const first = Promise.resolve(answer);
         const answers = [first];
@@ -65,6 +67,20 @@ export class Lookup {
     } catch (cause) {
       throw new CallerError(`the function \`${this.option}\` has failed: ${messageOf(cause)}`, { cause });
     }
+  }
+
+  /** Returns the answer at once, or else undefined. It spares a function that is asynchronous, which may refresh a token. */
+  peek(): unknown {
+    if (typeof this.value !== "function") return this.value;
+    if (this.#isAsync) return undefined;
+    const answer = (this.value as () => unknown)();
+    if (!this.#noteAsync(answer)) return answer;
+    Promise.resolve(answer).catch(() => undefined); // the next call asks again, and reports a failure that lasts
+    return undefined;
+  }
+
+  #noteAsync(answer: unknown): boolean {
+    return (this.#isAsync = typeof (answer as Partial<PromiseLike<unknown>> | null)?.then === "function");
   }
 
   get #awaited(): Interruption | undefined {

@@ -10,9 +10,10 @@ import {
 } from "../../base/errors.js";
 import type { Limits } from "../../base/limits.js";
 import { within } from "../../base/waits.js";
-import { defaultCommandCodec } from "../../base/codec/index.js";
+import { withoutBuffers } from "../../base/codec/buffers.js";
 import type { Attempt } from "../../store/coordination/coordinator.js";
 import { diagnosisOf, retryUntil } from "../../store/coordination/retrying.js";
+import { argumentCodec } from "../../store/queries/question.js";
 import { type Conditions, errorOfMetaRefusal } from "../../store/sessions/command-meta.js";
 import { isLoginChanged } from "../member/wire-errors.js";
 import { CallOwner } from "./call-owner.js";
@@ -20,7 +21,15 @@ import { InOrder } from "./in-order.js";
 import { mayBeOfCaller } from "./link-errors.js";
 import type { CallLimits } from "./links.js";
 import { HELLO_POLICY } from "./policies.js";
-import { ADVICE, type Answered, type Outcome, RemoteSession, type SessionParts, unexpected } from "./remote-session.js";
+import {
+  type Action,
+  ADVICE,
+  type Answered,
+  type Outcome,
+  RemoteSession,
+  type SessionParts,
+  unexpected,
+} from "./remote-session.js";
 import { LOOKUP_MS, MAX_PENDING_BYTES, MAX_PENDING_CALLS, MAX_SESSIONS, SHARED_HOLD_MS } from "./tuning.js";
 
 type RemoteDispatched = Omit<Applied<unknown>, "value"> & { readonly value?: unknown };
@@ -34,7 +43,7 @@ interface Delivery extends Answered {
 export class RemoteActions {
   /** That of the latest action that is known to have taken effect. */
   lastIndex = 0;
-  readonly #codec = defaultCommandCodec<unknown>();
+  readonly #codec = argumentCodec();
   readonly #pending = { calls: 0, bytes: 0 };
   /** By the user, the least recently used first. */
   readonly #sessions = new Map<unknown, RemoteSession>();
@@ -48,9 +57,9 @@ export class RemoteActions {
     this.#order = new InOrder(parts.clock);
   }
 
-  async dispatch(action: unknown, conditions: Conditions, limits: CallLimits): Promise<Delivery> {
+  async dispatch(action: unknown, fields: Omit<Action, "action" | "buffers">, limits: CallLimits): Promise<Delivery> {
     const pending = this.#pending;
-    const bytes = this.#codec.encode(action);
+    const { bytes, buffers } = withoutBuffers(this.#codec.encode(action));
     if (pending.calls >= MAX_PENDING_CALLS || (pending.bytes > 0 && pending.bytes + bytes.length > MAX_PENDING_BYTES))
       throw new OverloadedError("actions of one remote store that wait", pending.calls, "await some of them first");
     pending.calls += 1;
@@ -58,7 +67,7 @@ export class RemoteActions {
     try {
       const owner = new CallOwner(this.parts.links, limits.identify, limits.hasToken);
       if (!owner.isKnown || this.#finding > 0) await this.#find(owner, limits);
-      return await this.#deliver(bytes, conditions, owner, limits);
+      return await this.#deliver({ action: bytes, ...(buffers && { buffers }), ...fields }, owner, limits);
     } finally {
       pending.calls -= 1;
       pending.bytes -= bytes.length;
@@ -111,14 +120,14 @@ export class RemoteActions {
    * a login. The action is then that user's. But if anything was retried, or the action has waited for another request,
    * the login may have come after the call. The action is then refused.
    */
-  async #deliver(action: Uint8Array, conditions: Conditions, owner: CallOwner, limits: Limits): Promise<Delivery> {
+  async #deliver(action: Action, owner: CallOwner, limits: Limits): Promise<Delivery> {
     let isUncertain = false;
     for (let isFirst = true; ; isFirst = false) {
       const session = this.#sessionOf(owner);
       const { delays } = session;
       let answered: Answered;
       try {
-        answered = await session.deliver({ action, ...conditions }, owner, limits, () => (isUncertain = true));
+        answered = await session.deliver(action, owner, limits, () => (isUncertain = true));
       } catch (error) {
         if (isUncertain) throw inDoubt(error, limits);
         const user = owner.identity?.bearer.user;
@@ -129,9 +138,9 @@ export class RemoteActions {
       }
       const { outcome } = answered;
       if (outcome.type !== "refused" || outcome.reason !== "noSession")
-        return { dispatched: this.#dispatched(outcome, conditions), ...answered };
+        return { dispatched: this.#dispatched(outcome, action), ...answered };
       // A new session would apply the action a second time, unless it has a key.
-      if (isUncertain && conditions.key === undefined)
+      if (isUncertain && action.key === undefined)
         throw new ProposalIndeterminateError("sessionExpired", { advice: ADVICE });
     }
   }

@@ -2,7 +2,7 @@ import { debounce, type Observable, share } from "rxjs";
 import { ConfigError, OutdatedError, OverloadedError } from "../../base/errors.js";
 import type { QueryList } from "../member/protocol.js";
 import { type FollowedParts, FollowedQueries, type Outcome } from "../../store/queries/followed.js";
-import { bytesOf, MAX_FOLLOWED, type Question } from "../../store/queries/question.js";
+import { bareQuestion, bytesOf, MAX_FOLLOWED, type Question } from "../../store/queries/question.js";
 
 /** The queries that a remote store follows. */
 export class RemoteQueries {
@@ -15,7 +15,7 @@ export class RemoteQueries {
 
   constructor(
     private readonly memberCount: number,
-    parts: Pick<FollowedParts, "ended" | "failures" | "subscriberCheck">,
+    parts: Pick<FollowedParts, "ended" | "failures" | "subscriberCheck" | "checkReader">,
   ) {
     this.followed = new FollowedQueries({ ...parts, userOf: refuseCaller, admit: (question) => this.#admit(question) });
     this.followed.changed.subscribe(() => (this.#edition += 1));
@@ -26,7 +26,7 @@ export class RemoteQueries {
   }
 
   get list(): QueryList {
-    const queries = this.followed.all.map(({ id, name, argument }) => ({ id, name, argument }));
+    const queries = this.followed.all.map((query) => ({ id: query.id, ...bareQuestion(query) }));
     return { edition: this.#edition, queries };
   }
 

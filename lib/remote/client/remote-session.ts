@@ -6,7 +6,7 @@ import type { Attempt } from "../../store/coordination/coordinator.js";
 import { momentOf, msSince } from "../../store/coordination/lock.js";
 import { diagnosisOf, type RetryPolicy, retryUntil } from "../../store/coordination/retrying.js";
 import { newSecret } from "../../store/coordination/clock-and-random.js";
-import type { Calls, Identity } from "../member/protocol.js";
+import type { Calls, DispatchRequest, Identity } from "../member/protocol.js";
 import { isLoginChanged, isSlow } from "../member/wire-errors.js";
 import { SequenceWindow } from "../../store/sessions/sequence-window.js";
 import { type Conditions, errorOfMetaRefusal } from "../../store/sessions/command-meta.js";
@@ -38,7 +38,7 @@ interface FailedOpening {
   readonly bearer: Identity["bearer"] | undefined;
 }
 
-type Action = Conditions & { readonly action: Uint8Array };
+export type Action = Conditions & Pick<DispatchRequest, "action" | "buffers" | "hasOptions">;
 export type Outcome = Calls["dispatch"][1];
 
 /** A member's answer to an action, and the wills of its session. */

@@ -29,7 +29,7 @@ import { HELLO_POLICY, READ_POLICY } from "./policies.js";
 import type { RemoteFold } from "./remote-fold.js";
 import { RemoteQueries } from "./remote-queries.js";
 import { Replica, type ViewRequest } from "./replica.js";
-import { subscriberCheck } from "./subscriber-check.js";
+import { requireOwnReader, subscriberCheck } from "./subscriber-check.js";
 import { LATE_MS, SWITCH_MS } from "./tuning.js";
 
 /** The reading side of a remote store: it runs the loop that feeds the replica, and makes the single reads. */
@@ -73,6 +73,7 @@ export class RemoteState {
       ended: this.ended,
       failures: events.failures,
       subscriberCheck: check,
+      checkReader: () => requireOwnReader(links),
     });
     this.replica = new Replica(queries, settings);
     this.views = check.pipe(
@@ -86,6 +87,12 @@ export class RemoteState {
     const accepted = links.answering.pipe(filter((link) => link !== null && isLoggedOut(this.replica.refusal?.error)));
     accepted.subscribe(() => this.#resume());
     links.user.refusals.subscribe(refuse);
+  }
+
+  /** @throws {AccessError} if the reader may not see it. */
+  get view(): unknown {
+    requireOwnReader(this.links);
+    return this.replica.view;
   }
 
   follow(): void {

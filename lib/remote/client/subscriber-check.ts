@@ -35,3 +35,21 @@ export function subscriberCheck(links: Links, settings: ContactSettings): Observ
     return from(find()).pipe(finalize(() => signal.abort(null)));
   });
 }
+
+/**
+ * Guards `value` as `subscriberCheck` guards a subscription. It can't wait for a member, so it asks the functions `token`
+ * and `headers` here and in the context of `connect`. An asynchronous function can't be asked.
+ * @throws {AccessError} if the reader's context alone gives other credentials, which are not known to be of the same user.
+ */
+export function requireOwnReader({ peek, user }: Links): void {
+  if (peek === undefined || isPage()) return;
+  const ofReader = peek();
+  if (ofReader?.user === user.name) return;
+  const ofClient = user.context.runInAsyncScope(peek);
+  // A function may give a new token each time.
+  if (ofClient === ofReader || user.context.runInAsyncScope(peek) !== ofClient) return;
+  throw new AccessError(
+    "forbidden",
+    "`value` belongs to the user who has connected, and this caller has other credentials; call read() or query() with the visitor's `token`",
+  );
+}

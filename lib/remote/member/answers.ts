@@ -1,9 +1,10 @@
-import { AccessError, EncodingError, OverloadedError } from "../../base/errors.js";
+import { AccessError, type ConfigError, EncodingError, OverloadedError } from "../../base/errors.js";
 import { judge } from "../../base/retry-rules.js";
 import type { Clock } from "../../base/ports.js";
 import { unsharedBytes } from "../../base/codec/weight.js";
 import type { UserCounts } from "../../store/coordination/user-counts.js";
-import { keyOfQuestion, type Question } from "../../store/queries/question.js";
+import { MisplacedOptionsError } from "../../store/misplaced-options.js";
+import { bareQuestion, keyOfQuestion, type Question } from "../../store/queries/question.js";
 import type { QueryRunner } from "../../store/queries/runner.js";
 import type { ReadSet, TableVersions } from "../../store/queries/table-versions.js";
 import type { AskedQuery, Frame, QueryList } from "./protocol.js";
@@ -87,13 +88,14 @@ export class Answers {
     const ids = new Set(queries.map(({ id }) => id));
     for (const query of this.asked.values()) if (!ids.has(query.id)) this.drop(query);
     for (const id of this.failures.keys()) if (!ids.has(id)) this.failures.delete(id);
-    for (const { id, name, argument } of queries) {
+    for (const asked of queries) {
+      const { id } = asked;
+      const question = bareQuestion(asked);
       if (this.asked.has(id)) continue;
       const query = {
         id,
-        name,
-        argument,
-        key: keyOfQuestion({ name, argument }, this.user),
+        ...question,
+        key: keyOfQuestion(question, this.user),
         sent: null,
         measuredBytes: 0,
         keptBytes: 0,
@@ -238,10 +240,11 @@ export function failureOf(
   name: string,
   error: unknown,
   parts: Pick<AnswersParts, "limits" | "onError">,
-): AccessError | EncodingError {
+): AccessError | ConfigError | EncodingError {
   if (judge(error) === "again") throw error;
   // A query refuses on purpose with this error. The copy leaves out the fields that a subclass adds.
   if (error instanceof AccessError) return new AccessError(error.reason, error.message);
+  if (error instanceof MisplacedOptionsError) return error;
   const query = `the query ${JSON.stringify(name)}`;
   if (error instanceof TooLargeError)
     return new EncodingError(

@@ -3,6 +3,7 @@ import { isClaimId, isClaimRequest, isLockProof } from "../../store/coordination
 import { isName, isOptionalCount, isSecret } from "../../store/coordination/fields.js";
 import { isScheduleRequest } from "../../store/coordination/tables.js";
 import { MAX_WAIT_MS } from "../../store/coordination/await-grant.js";
+import { areBufferPositions } from "../../base/codec/buffers.js";
 import { CHUNK_BITS, MAX_HASHES } from "../../base/codec/delta.js";
 import { kindOf } from "../../base/codec/plain-data.js";
 import { bytesOf, MAX_FOLLOWED, type Question } from "../../store/queries/question.js";
@@ -44,7 +45,7 @@ export function isCall(value: unknown): value is Call {
         typeof leftMs === "number" &&
         call["isRenewing"] === true &&
         isSecret(secret) &&
-        kindOf(call["action"]) === "bytes" &&
+        isEncoded(call["action"], call) &&
         (key === undefined || isName(key)) &&
         (lock === undefined || isLockProof(lock))
       );
@@ -95,5 +96,12 @@ function isQueryList(value: unknown): boolean {
 
 function isQuestion(value: unknown): value is Question {
   const { name, argument } = fieldsOf(value);
-  return isName(name) && kindOf(argument) === "bytes";
+  return isName(name) && isEncoded(argument, fieldsOf(value));
+}
+
+/** Checks an action or the argument of a query, and the fields that go with it. */
+function isEncoded(bytes: unknown, { buffers, hasOptions = false }: Readonly<Record<string, unknown>>): boolean {
+  return (
+    kindOf(bytes) === "bytes" && areBufferPositions(buffers, bytes as Uint8Array) && typeof hasOptions === "boolean"
+  );
 }

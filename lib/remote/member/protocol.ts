@@ -63,6 +63,9 @@ export interface DispatchRequest extends OfSession, CallFields, Conditions {
   readonly ackedThrough: number;
   /** As MessagePack. */
   readonly action: Uint8Array;
+  /** These two are as in a `Question`. */
+  readonly buffers?: readonly number[];
+  readonly hasOptions?: boolean;
   /** The version of the reducer for which the client was written. */
   readonly version: number;
   /** Promises that the client calls `stay` while its session has wills. */

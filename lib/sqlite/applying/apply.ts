@@ -41,6 +41,8 @@ export interface ApplyContext {
   readonly access: Access;
   readonly slow: SlowStatements;
   readonly bugs: BugWarnings;
+  /** True if the cluster has `LOGGED_BUFFER_FORMAT`. */
+  readonly keepsBuffers: () => boolean;
   readonly runner: StatementRunner;
   readonly transaction: OpenTransaction;
   readonly tables: OwnTables;
@@ -261,7 +263,7 @@ function indexTimers(
   }
   if (isKind("migration", command)) timers.reloadAfter(command, tables.migrations);
   if (!isKind("effect", command) || command.timer === undefined) return;
-  const failures = command.outcome.ok ? [] : [{ name: command.timer, error: command.outcome.message }];
+  const failures = command.outcome.ok ? [] : [{ name: command.timer, refusal: command.outcome.message }];
   fires.next({ type: "begun" });
   fires.next({ type: "ended", index, gone: [], count: 1, failures, isFull: timers.index.nextTime < command.now });
 }

@@ -1,3 +1,5 @@
+import { encodeCommand } from "../../base/codec/index.js";
+import { LOGGED_BUFFER_FORMAT } from "../../base/formats.js";
 import { RaftError, StorageError, StorageFullError } from "../../base/errors.js";
 import type { LogIndex } from "../../core/entry.js";
 import { describeBytes } from "../../events/words.js";
@@ -21,7 +23,9 @@ interface Context {
   readonly reading: <T>(read: () => T) => T;
 }
 
-type RowSource = Pick<StoreEntry<unknown>, "index" | "command"> & { readonly entryContext?: { readonly user: string } };
+type RowSource = Pick<StoreEntry<unknown>, "index" | "command" | "format"> & {
+  readonly entryContext?: { readonly user: string };
+};
 
 /** The journal of the pipes in a database. Only the rows since the last commit are in memory. */
 export class DatabaseJournal implements Journaling {
@@ -119,12 +123,15 @@ export class DatabaseJournal implements Journaling {
 
 /** What the entry of a trial will count against the journal's bound. */
 export function transitionBytesOf(command: unknown, user = ""): number {
-  const row = rowOf({ index: 0, command, entryContext: { user } }, null);
+  const row = rowOf({ index: 0, command, format: LOGGED_BUFFER_FORMAT, entryContext: { user } }, null);
   return row === null ? 0 : sizeOf(row);
 }
 
 /** Has the outcome that the caller has got. A member with wrong rows may have rolled the entry back, and may run the pipe. */
-function rowOf({ index, command, entryContext }: RowSource, wills: ReadonlySet<LogIndex> | null): Row | null {
+function rowOf(
+  { index, command, format = 0, entryContext }: RowSource,
+  wills: ReadonlySet<LogIndex> | null,
+): Row | null {
   if (isKind("migration", command)) return { index, nth: 1, origin: "migration", time: command.now };
   if (!isKind("effect", command)) return null;
   const { timer, outcome } = command;
@@ -141,7 +148,7 @@ function rowOf({ index, command, entryContext }: RowSource, wills: ReadonlySet<L
     time: command.now,
     hasNow: true,
     hasCustomCodec: false,
-    action: actionCodec.encode(command.action),
+    action: encodeCommand(actionCodec, command.action, Infinity, 0, format >= LOGGED_BUFFER_FORMAT),
     value: outcome.ok ? outcome.result : undefined,
     user: entryContext?.user,
     timer,

@@ -8,8 +8,8 @@ import { ConfigError, EncodingError } from "../../base/errors.js";
 import { concatBytes } from "../../base/chunks.js";
 import { fieldsOf, isCount } from "../../base/fields.js";
 import type { Codec } from "../../base/ports.js";
-import { defaultCommandCodec, msgpackCodec } from "../../base/codec/index.js";
-import { refuseMisplacedOptions } from "../../store/misplaced-options.js";
+import { defaultCommandCodec, encodeCommand, msgpackCodec } from "../../base/codec/index.js";
+import { type Callee, refuseMisplacedOptions } from "../../store/misplaced-options.js";
 import type { Reduced } from "../../store/reducer/replicated-machine.js";
 import { type EffectEntry, isEffectEntry } from "./effects.js";
 import type { MemberProgram } from "../base/program.js";
@@ -27,6 +27,8 @@ export interface Call {
   readonly seed: string;
   /** Missing for "". */
   readonly user?: string;
+  /** False if the caller has passed no options. See misplaced-options.ts. Such a call is never logged. */
+  readonly hasOptions?: boolean;
   /** Lets the leader try a refused migration again. */
   readonly forgetsRefusal?: true;
 }
@@ -55,11 +57,14 @@ export function callOf({ transactions, migrations }: MemberProgram, action: unkn
 }
 
 /** Like `callOf`, for an action that a caller dispatches now. Logged actions and timers are taken as they are. */
-export function newCallOf(program: MemberProgram, action: unknown, user = ""): Call {
+export function newCallOf(program: MemberProgram, action: unknown, user: string, hasOptions: boolean): Call {
   const call = callOf(program, action, user);
-  const name = call.name as string;
-  refuseMisplacedOptions("transaction", name, program.transactions[name] as () => unknown, call.args);
-  return call;
+  refuseMisplacedOptions(calleeOf(program, call.name as string), call.args);
+  return Object.assign(call, { hasOptions });
+}
+
+export function calleeOf({ transactions }: MemberProgram, name: string): Callee {
+  return { kind: "transaction", name, handler: transactions[name] as Callee["handler"] };
 }
 
 /** A member's own store proposes actions. All other commands are entries already. */
@@ -90,9 +95,10 @@ export const valueCodec = msgpackCodec<unknown>();
 /** The bytes of `{ value }` that come before those of the value. */
 const VALUE_HEAD = valueCodec.encode({ value: null }).slice(0, -1);
 
-/** @throws {EncodingError} unless the value is plain data. */
-export function accepted(value: unknown): Reduced {
-  return { ok: true, result: valueCodec.encode({ value }).subarray(VALUE_HEAD.length) };
+/** See `encodeCommand` for `keepsBuffers`. @throws {EncodingError} unless the value is plain data. */
+export function accepted(value: unknown, keepsBuffers = false): Reduced {
+  const bytes = encodeCommand(valueCodec, { value }, Infinity, 0, keepsBuffers);
+  return { ok: true, result: bytes.subarray(VALUE_HEAD.length) };
 }
 
 /** Stores an outcome as `{ value }` or `{ refusal }`. */

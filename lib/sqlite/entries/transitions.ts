@@ -1,4 +1,5 @@
 /** Tells what the entries of a SQLite store mean to the application. */
+import { refusalAt } from "../../store/exceptions.js";
 import type { Reduced, StoreEntry } from "../../store/reducer/replicated-machine.js";
 import { attribute, type Draft, idOf, type Transition } from "../../store/transitions.js";
 import { isKind, isOfSqlBatch } from "./effects.js";
@@ -45,7 +46,7 @@ export function transitionOf(
     if (value !== undefined) transition.value = value;
     return transition;
   }
-  transition.refusal = outcome.message;
+  transition.refusal = refusalAt(outcome.message, entry.index);
   if (transition.statements !== undefined) transition.statements = [];
   return transition;
 }

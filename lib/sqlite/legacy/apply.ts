@@ -9,7 +9,7 @@ import { commitBatch, withoutForeignKeys } from "../file/batch-transaction.js";
 import { refusalMessageOf } from "../../store/refusal-message.js";
 import { codeOf, reasonOf } from "../base/driver.js";
 import { accepted, type Call, isCall, type Migration } from "../entries/calls.js";
-import { invoke } from "../base/invoke.js";
+import { copyOfArguments, invoke } from "../base/invoke.js";
 import { problemIn } from "../migrations/checks/leftovers.js";
 import type { OwnTables } from "../file/own-tables.js";
 import type { MemberProgram } from "../base/program.js";
@@ -80,7 +80,7 @@ function runCall(place: ApplyContext, call: Call, index: LogIndex, now: number):
   for (const part of NEWER_CONTEXT) Object.defineProperty(context, part, { get: () => void tooNew.add(part) });
   const outcome = outcomeOf(place, index, now, () => {
     requireVersion(place, call.version);
-    return invoke(transaction, context, args);
+    return invoke(transaction, context, copyOfArguments(args));
   });
   // The same holds if the transaction has been edited: for `openDatabase`, or for a migration after this entry.
   if (tooNew.size > 0) throw cannotReplay(index, name, `uses ${list(tooNew)} of its context`, "let it throw there");

@@ -1,4 +1,5 @@
 /** Replaces the functions of SQLite that differ between members. They then hold in defaults, triggers and views too. */
+import { withKind } from "../../store/exceptions.js";
 import type { Statement } from "better-sqlite3";
 import { DATE_FUNCTIONS, isTimeArgument } from "../text/date-calls.js";
 import { fastPathOf } from "../dates/fast-path.js";
@@ -45,7 +46,12 @@ const TIME_ZONE = /^(localtime|utc)(\0|$)/i;
 const MAX_RANDOM_BYTES = 64 << 20;
 
 /** A statement has called a function that would differ between members. */
-export class ImpureCallError extends Error {}
+export class ImpureCallError extends Error {
+  constructor(message: string, kind: "limit" | "bug" = "bug") {
+    super(message);
+    withKind(this, kind);
+  }
+}
 
 /** What the functions of these names say of the writes of the running call. Null where only an earlier call can be meant. */
 export interface Counters {
@@ -143,16 +149,16 @@ export function isRefusedInWrites(name: string): boolean {
 
 function refuseCounter(name: string): never {
   const field = name === "last_insert_rowid" ? "last_row_id" : "changes";
-  throw new Error(
-    `${name}() knows only the writes of its own call, and this call has made none; add RETURNING to the write, or read \`meta.${field}\` from its result`,
-  );
+  const message = `${name}() knows only the writes of its own call, and this call has made none; add RETURNING to the write, or read \`meta.${field}\` from its result`;
+  throw withKind(new Error(message), "bug");
 }
 
 function replaceRandom(db: Database, repeatable: Repeatable): void {
   db.function("random", () => repeatable.randomInteger());
   db.function("randomblob", (wanted: unknown) => {
     const length = Math.max(1, Math.trunc(Number(wanted)) || 1);
-    if (length > MAX_RANDOM_BYTES) throw new ImpureCallError(`randomblob() gives at most ${MAX_RANDOM_BYTES} bytes`);
+    if (length > MAX_RANDOM_BYTES)
+      throw new ImpureCallError(`randomblob() gives at most ${MAX_RANDOM_BYTES} bytes`, "limit");
     return repeatable.randomBytes(length);
   });
 }

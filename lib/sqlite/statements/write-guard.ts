@@ -1,5 +1,6 @@
 /** Keeps statements out of the log that would write other rows on other members. Only trials ask. */
 import type { Database } from "../base/driver.js";
+import { withKind } from "../../store/exceptions.js";
 import { inexactCallIn, unquoted } from "../text/schema.js";
 import { quoted, wordsOf } from "../text/syntax.js";
 import { Explainer, type TableUse } from "./explain.js";
@@ -67,7 +68,10 @@ export function rowidCheckOf(db: Database, tables = db.prepare<[], string>(WITH_
   return () => {
     const table = tables[firstFull.get() ?? -1];
     if (table !== undefined)
-      throw new RangeError(`the id ${LARGEST_ROWID} in ${table} leaves no id for later rows; use a smaller one`);
+      throw withKind(
+        new RangeError(`the id ${LARGEST_ROWID} in ${table} leaves no id for later rows; use a smaller one`),
+        "limit",
+      );
   };
 }
 

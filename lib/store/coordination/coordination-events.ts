@@ -1,5 +1,4 @@
 import type { Subscription } from "rxjs";
-import { messageOf } from "../../base/errors.js";
 import type { LockChange, SlotChange, SlotProgress, TableSizes } from "../../core/application-events.js";
 import type { LogIndex } from "../../core/entry.js";
 import type { ApplicationStream } from "../../events/internals.js";
@@ -163,7 +162,7 @@ export class CoordinationEvents {
     if (step.type === "begun") return;
     const { index, gone, count, failures } = step;
     const failed = failures.length;
-    const error = failed === 0 ? null : messageOf(failures[0]?.error).slice(0, MAX_ERROR_LENGTH);
+    const error = failures[0]?.refusal.slice(0, MAX_ERROR_LENGTH) ?? null;
     const failedNames = failures.slice(0, MAX_CHANGES).map(({ name }) => name.slice(0, MAX_NAME_LENGTH));
     if (gone.length > 0) this.note({ type: "ClientsGone", index, clients: gone });
     if (count > 0) this.note({ type: "TimersFired", index, count, failed, error, ...(failed > 0 && { failedNames }) });

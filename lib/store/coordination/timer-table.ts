@@ -4,7 +4,7 @@ import { defaultCommandCodec } from "../../base/codec/index.js";
 import type { Hash } from "../../base/codec/rows.js";
 import type { TimerDigests } from "../../base/comparable.js";
 import { fieldsOf, isCount } from "../../base/fields.js";
-import { PARKING_FORMAT, TIME_FORMAT } from "../../base/formats.js";
+import { PARKING_FORMAT, STRICT_FORMAT, TIME_FORMAT } from "../../base/formats.js";
 import type { LogIndex } from "../../core/entry.js";
 import { invariant } from "../../core/invariant.js";
 import { isStamped, type Stamp } from "./stamps.js";
@@ -26,13 +26,13 @@ const PAUSE_MS = { first: 1_000, max: 600_000 };
 /** Fires up to `limit` timers that are due. It names none, so no timer fires twice, and no cancelled one fires. */
 export interface FireCommand extends Stamp {
   readonly type: "fire";
-  readonly format: typeof TIME_FORMAT | typeof PARKING_FORMAT;
+  readonly format: typeof TIME_FORMAT | typeof PARKING_FORMAT | typeof STRICT_FORMAT;
   readonly limit: number;
 }
 
 export function isFireCommand(value: unknown): value is FireCommand {
   const { type, format, limit } = fieldsOf(value);
-  const isKnown = type === "fire" && (format === TIME_FORMAT || format === PARKING_FORMAT);
+  const isKnown = type === "fire" && (format === TIME_FORMAT || format === PARKING_FORMAT || format === STRICT_FORMAT);
   return isKnown && isCount(limit) && limit <= MAX_FIRED && isStamped(value);
 }
 
@@ -85,7 +85,7 @@ type Replaced = readonly [name: string, row: Row | undefined];
 /** A timer whose action was refused. */
 interface TimerFailure {
   readonly name: string;
-  readonly error: unknown;
+  readonly refusal: string;
 }
 
 /** Says that a `FireCommand` begins, or how it has ended. */
@@ -240,15 +240,15 @@ export class TimerTable implements Timers {
 
   /**
    * Applies the `FireCommand` at `index`: removes the due timers one by one, by time and then in the order of setting, and
-   * calls `run` for each. A timer that `run` sets waits for the next entry. If `run` throws, the timer is dropped.
-   * If it returns `"park"`, the timer stays, and is due again after a pause.
+   * calls `run` for each. A timer that `run` sets waits for the next entry. If `run` returns a refusal, the timer is
+   * dropped. If it returns `"park"`, the timer stays, and is due again after a pause.
    * @param silent the wills of these clients first become timers for `now`.
    */
   fire(
     { limit, silent = [] }: { readonly limit: number; readonly silent?: readonly LogIndex[] },
     index: LogIndex,
     now: number,
-    run: (timer: Timer) => "park" | undefined,
+    run: (timer: Timer) => "park" | Pick<TimerFailure, "refusal"> | undefined,
   ): void {
     this.fires.next({ type: "begun" });
     const gone = silent.filter((id) => this.wills.has(id));
@@ -260,12 +260,10 @@ export class TimerTable implements Timers {
       const { timer } = row;
       if (this.rows.get(timer.name) !== row) continue;
       this.put(timer.name, undefined);
-      try {
-        if (run(timer) === "park") this.put(timer.name, this.rowOf({ ...timer, retry: nextRetry(now, timer.retry) }));
-        else fired += 1;
-      } catch (error) {
-        failures.push({ name: timer.name, error });
-      }
+      const outcome = run(timer);
+      if (outcome === "park") this.put(timer.name, this.rowOf({ ...timer, retry: nextRetry(now, timer.retry) }));
+      else if (outcome === undefined) fired += 1;
+      else failures.push({ name: timer.name, refusal: outcome.refusal });
     }
     const count = fired + failures.length;
     this.fires.next({ type: "ended", index, gone, count, failures, isFull: due.length === limit });

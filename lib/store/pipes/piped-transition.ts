@@ -6,6 +6,7 @@ import type { ClusterIdentity } from "../../core/configuration.js";
 import type { LogIndex } from "../../core/entry.js";
 import type { Break } from "../coordination/pipes/reader.js";
 import type { Row } from "../coordination/pipes/rows.js";
+import { refusalAt } from "../exceptions.js";
 import { attribute, type Draft, idOf } from "../transitions.js";
 
 /**
@@ -107,7 +108,7 @@ export function pipedTransitionOf(item: Row | Break, source: Source): PipedTrans
   attribute(transition, item.user, item.hasNow === true ? item.time : 0);
   if (source.isDatabase && !isPlainSql) transition.transaction = (transition.action as readonly unknown[])[0];
   if (item.timer !== undefined) transition.timer = item.timer;
-  if (item.refusal !== undefined) transition.refusal = item.refusal;
+  if (item.refusal !== undefined) transition.refusal = refusalAt(item.refusal, index);
   if (value !== undefined) transition.value = value;
   return transition as PipedTransition<unknown, unknown, true>;
 }

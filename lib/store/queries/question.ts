@@ -1,12 +1,19 @@
 import { ConfigError, EncodingError, OutdatedError } from "../../base/errors.js";
+import type { Codec } from "../../base/ports.js";
 import { toBase64 } from "../../base/base64.js";
-import { defaultCommandCodec } from "../../base/codec/index.js";
+import { withoutBuffers } from "../../base/codec/buffers.js";
+import { defaultCommandCodec, keepingBuffers } from "../../base/codec/index.js";
+import { isRecord } from "../../core/is-record.js";
 import { isName, MAX_NAME } from "../coordination/fields.js";
 
 /** The name of a query, and its argument as MessagePack. */
 export interface Question {
   readonly name: string;
   readonly argument: Uint8Array;
+  /** See `PlainBytes`. */
+  readonly buffers?: readonly number[] | undefined;
+  /** True if the call has options, so that the argument is not meant for them. See misplaced-options.ts. */
+  readonly hasOptions?: boolean | undefined;
   /** Only a followed query has an id. */
   readonly id?: number;
 }
@@ -18,14 +25,25 @@ export const MAX_FOLLOWED = { queries: 100, bytes: 16 << 10 } as const;
  * @param codec a caller with many questions passes its own, because making one costs more than a whole query.
  * @throws {ConfigError | EncodingError}
  */
-export function questionOf(name: unknown, value: unknown, codec = defaultCommandCodec()): Question {
+export function questionOf(name: unknown, value: unknown, options?: unknown, codec = argumentCodec()): Question {
   if (!isName(name))
     throw new ConfigError([{ option: "name", value: name, allowed: `that of a query: 1 to ${MAX_NAME} characters` }]);
-  const question = { name, argument: codec.encode(value).slice() };
+  const { bytes, buffers } = withoutBuffers(codec.encode(value));
+  const hasOptions = isRecord(options) && isRecord(value);
+  const question = { name, argument: bytes.slice(), ...(buffers && { buffers }), ...(hasOptions && { hasOptions }) };
   if (bytesOf([question]) <= MAX_FOLLOWED.bytes) return question;
   throw new EncodingError(
     `the argument of the query ${JSON.stringify(name)} has more than ${MAX_FOLLOWED.bytes} bytes`,
   );
+}
+
+export function argumentCodec(): Codec<unknown> {
+  return keepingBuffers(defaultCommandCodec());
+}
+
+/** Leaves out the fields that the caller has added. */
+export function bareQuestion({ name, argument, buffers, hasOptions }: Question): Question {
+  return { name, argument, ...(buffers && { buffers }), ...(hasOptions === true && { hasOptions }) };
 }
 
 export function bytesOf(questions: readonly Question[]): number {
@@ -33,8 +51,8 @@ export function bytesOf(questions: readonly Question[]): number {
 }
 
 /** Is the same for equal questions of one user. Base64 has no space. */
-export function keyOfQuestion({ name, argument }: Question, user: string): string {
-  return `${toBase64(argument)} ${user.length} ${user}${name}`;
+export function keyOfQuestion({ name, argument, buffers = [], hasOptions = false }: Question, user: string): string {
+  return `${toBase64(argument)} ${buffers.join()} ${Number(hasOptions)} ${user.length} ${user}${name}`;
 }
 
 /** Another member may be newer, and have the query. */

@@ -2,10 +2,11 @@ import { withoutContext } from "../../base/async-context.js";
 import type { ConfigProblem } from "../../base/errors.js";
 import type { Clock } from "../../base/ports.js";
 import type { Warn } from "../../base/warning.js";
+import { withBuffers } from "../../base/codec/buffers.js";
 import { msgpackCodec } from "../../base/codec/index.js";
 import { isRecord } from "../../core/is-record.js";
 import { isName } from "../coordination/fields.js";
-import { refuseMisplacedOptions } from "../misplaced-options.js";
+import { type Callee, refuseMisplacedOptions, requiringOptionsRead } from "../misplaced-options.js";
 import { synchronous } from "../reducer/checked-state.js";
 import type { CostWatch } from "./cost-watch.js";
 import type { Queries } from "./interface.js";
@@ -40,12 +41,12 @@ export class QueryRunner {
   /** @throws {OutdatedError} if there is no such query, or a `ConfigError` if the argument is an object of options that the query would ignore. */
   admit(name: string, argument: unknown): void {
     this.require(name);
-    refuseMisplacedOptions("query", name, this.queries[name] as Queries[string], [argument]);
+    refuseMisplacedOptions(this.calleeOf(name), [argument]);
   }
 
   /** Each call returns a new copy. @throws {EncodingError} */
-  argumentOf({ argument }: Question): unknown {
-    return this.codec.decode(argument);
+  argumentOf({ argument, buffers }: Question): unknown {
+    return this.codec.decode(withBuffers(argument, buffers));
   }
 
   /** The caller checks that the answer is plain data. @throws like `require`, or what the query throws. */
@@ -54,7 +55,11 @@ export class QueryRunner {
     this.require(name);
     const context = this.contextOf(user); // this may run `up`, which is not the query's time
     const startedAt = this.clock.now();
-    const query = (): unknown => this.queries[name]?.(context as never, this.argumentOf(question) as never);
+    const call = ([argument]: readonly unknown[]): unknown => this.queries[name]?.(context as never, argument as never);
+    const query = (): unknown => {
+      const args = [this.argumentOf(question)];
+      return question.hasOptions === true ? call(args) : requiringOptionsRead(this.calleeOf(name), args, call);
+    };
     // All who follow an equal question share its answer.
     const answer = question.id === undefined ? this.answerOnce(query) : withoutContext(query);
     const elapsedMs = this.clock.now() - startedAt;
@@ -65,6 +70,10 @@ export class QueryRunner {
       this.warn("RXRAFT_SLOW_QUERY", `the query ${name} has blocked its member for ${ms} ms; let it read fewer rows`);
     }
     return synchronous(answer, "a query") ?? null;
+  }
+
+  private calleeOf(name: string): Callee {
+    return { kind: "query", name, handler: this.queries[name] as Queries[string] };
   }
 }
 

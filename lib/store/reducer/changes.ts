@@ -1,5 +1,5 @@
 import { fieldsOf, isCount } from "../../base/fields.js";
-import { EVOLUTION_FORMAT, TIMER_EDITS_FORMAT } from "../../base/formats.js";
+import { EVOLUTION_FORMAT, STRICT_FORMAT, TIMER_EDITS_FORMAT } from "../../base/formats.js";
 import type { LogIndex } from "../../core/entry.js";
 
 /** The most bytes of a state that are encoded in one step: for the log, or for a check with a `stateCodec`. */
@@ -25,7 +25,8 @@ export type StateChange = Common &
   );
 
 interface Common {
-  readonly format: typeof EVOLUTION_FORMAT | typeof TIMER_EDITS_FORMAT;
+  /** The `state` of an `initial` with `STRICT_FORMAT` keeps its shared objects shared. */
+  readonly format: typeof EVOLUTION_FORMAT | typeof TIMER_EDITS_FORMAT | typeof STRICT_FORMAT;
   /** The lowest version of the application that can go on after this entry. */
   readonly version: number;
   /** The entry has no effect unless the state was last changed at this index. Null for any index. */
@@ -36,7 +37,7 @@ interface Common {
 
 export function isStateChange(value: unknown): value is StateChange {
   const { type, format, version, after, initial, stateVersion, state, timers } = fieldsOf(value);
-  const isKnown = format === EVOLUTION_FORMAT || (format === TIMER_EDITS_FORMAT && type === "migrate");
+  const isKnown = format === EVOLUTION_FORMAT || format === (type === "migrate" ? TIMER_EDITS_FORMAT : STRICT_FORMAT);
   if (!isKnown || !isCount(version) || typeof initial !== "string") return false;
   if (type === "migrate") return isCount(after);
   if (type !== "initial" || !isCount(stateVersion) || !(timers === undefined || ArrayBuffer.isView(timers)))

@@ -1,11 +1,14 @@
 import { Subject } from "rxjs";
 import { withoutContext } from "../../base/async-context.js";
 import { START_AFRESH } from "../../base/development-advice.js";
-import { ConfigError, messageOf } from "../../base/errors.js";
-import { TIMER_EDITS_FORMAT } from "../../base/formats.js";
+import { ConfigError } from "../../base/errors.js";
+import { STRICT_FORMAT, TIMER_EDITS_FORMAT } from "../../base/formats.js";
 import type { Codec } from "../../base/ports.js";
 import type { Warn } from "../../base/warning.js";
-import { lenientCommandCodec } from "../../base/codec/index.js";
+import { keepingBuffers, lenientCommandCodec } from "../../base/codec/index.js";
+import { leniently } from "../../base/codec/leniency.js";
+import type { BugWarnings } from "../bug-warnings.js";
+import { safeMessageOf } from "../exceptions.js";
 import type { TimerEdit, TimerTable } from "../coordination/timer-table.js";
 import type { LogIndex } from "../../core/entry.js";
 import { checkedState } from "./checked-state.js";
@@ -51,6 +54,8 @@ export interface Program<S, A> {
 export class Evolution<S, A> {
   /** Null until an `initial` entry has taken effect. */
   origin: Origin | null = null;
+  /** True once the rules of `STRICT_FORMAT` hold. */
+  isStrict = false;
   /** The newest migration of this program; 0 for none. */
   readonly newest: number;
   /** The digest of this node's `initial`; empty if this node never logs it, or it is not plain data. */
@@ -68,7 +73,8 @@ export class Evolution<S, A> {
   private source: "stored" | "option" | "laterOption" = "option";
   private readonly ownForm: StateForm<S>;
   private readonly earlierForms = new Map<Migration, StateForm<S>>();
-  private versionOfActions = 0;
+  /** What the session table of the latest snapshot says. */
+  private expected = { versionOfActions: 0, format: 0 };
   /** True if an `initial` entry of a later version has had no effect, because an action came first. */
   private hasSkippedInitial = false;
   private migratedResults = 0;
@@ -84,6 +90,7 @@ export class Evolution<S, A> {
     readonly program: Program<S, A>,
     readonly isLogged: boolean,
     private readonly warn: Warn,
+    private readonly bugs: BugWarnings,
   ) {
     this.ownForm = formOf(program.stateCodec);
     this.initial = isLogged ? this.ownForm.digestOf(program.initial) : "";
@@ -167,6 +174,12 @@ export class Evolution<S, A> {
     if (actionVersion > this.version) this.known = actionVersion;
   }
 
+  /** Call it before the first entry of `STRICT_FORMAT`. A migration may no longer pass, so it is tried anew. */
+  becomeStrict(): void {
+    this.isStrict = true;
+    this.tried = this.triedTimers = null;
+  }
+
   /** Call it when the state may have changed in place. */
   forgetTrial(): void {
     this.tried = null;
@@ -225,8 +238,9 @@ export class Evolution<S, A> {
       const allowed = `the function with which the cluster has run this migration; put it back. ${START_AFRESH}`;
       throw new ConfigError([{ option, value: undefined, allowed }]);
     }
-    const edit = (): TimerEdit[] => timerEdits(timers.view(), timers.capacity, rewrite, lenientCommandCodec());
-    this.triedTimers = { changedAt, edits: blaming(option, rewrite, edit) };
+    const codec = keepingBuffers(lenientCommandCodec(), () => this.isStrict);
+    const edit = (): TimerEdit[] => timerEdits(timers.view(), timers.capacity, rewrite, codec);
+    this.triedTimers = { changedAt, edits: this.blaming(option, rewrite, edit) };
     return this.triedTimers.edits;
   }
 
@@ -261,12 +275,18 @@ export class Evolution<S, A> {
   }
 
   /** Call it before `restore`. A snapshot without a lineage has the highest version of its actions. */
-  expectSnapshot(versionOfActions: number): void {
-    this.versionOfActions = versionOfActions;
+  expectSnapshot(versionOfActions: number, format: number): void {
+    this.expected = { versionOfActions, format };
+  }
+
+  /** Call it after a restore. */
+  takeFormatOfSnapshot(): void {
+    this.isStrict = this.expected.format >= STRICT_FORMAT;
+    this.tried = this.triedTimers = null;
   }
 
   restore(lineage: Lineage | null, version?: number): void {
-    this.known = lineage?.version ?? version ?? this.versionOfActions;
+    this.known = lineage?.version ?? version ?? this.expected.versionOfActions;
     this.hasSkippedInitial = version !== undefined;
     this.origin = lineage?.origin ?? null;
     this.source = "stored";
@@ -282,7 +302,7 @@ export class Evolution<S, A> {
   /** A member that has the logged state already keeps its objects, which a `stateCodec` might not bring back. */
   private adopted(
     state: S,
-    { state: logged, stateVersion }: StateChange & { readonly type: "initial" },
+    { state: logged, stateVersion, format }: StateChange & { readonly type: "initial" },
     changedAt: LogIndex,
   ): S {
     // A snapshot from before the first action holds an older `initial`. Members without that snapshot use their option.
@@ -294,12 +314,13 @@ export class Evolution<S, A> {
     const form = this.formOf(stateVersion);
     const mayBeSame = !this.hasWrongBeginning;
     this.source = "stored";
-    return mayBeSame && form === this.formOf() && this.isEncodedAs(state, logged) ? state : form.decode(logged);
+    const isSame = mayBeSame && form === this.formOf() && this.isEncodedAs(state, logged, format === STRICT_FORMAT);
+    return isSame ? state : form.decode(logged);
   }
 
-  private isEncodedAs(state: S, bytes: Uint8Array): boolean {
+  private isEncodedAs(state: S, bytes: Uint8Array, keepsSharing: boolean): boolean {
     try {
-      const own = this.formOf().encode(state, bytes.length);
+      const own = this.formOf().encode(state, bytes.length, keepsSharing);
       return own?.length === bytes.length && own.every((byte, at) => byte === bytes[at]);
     } catch {
       return false; // a replay from another `initial` may have made anything
@@ -309,7 +330,7 @@ export class Evolution<S, A> {
   private migrated(state: S, version: number): S {
     const up = this.migration(version).up as (old: S) => S;
     const [from, to] = [this.formOf(version - 1), this.formOf(version)];
-    return blaming(`migrations.${version}.up`, up, () =>
+    return this.blaming(`migrations.${version}.up`, up, () =>
       to.adopted(checkedState(up(from.lent(state)), "`up`"), from.isFrozen ? state : undefined),
     );
   }
@@ -320,14 +341,15 @@ export class Evolution<S, A> {
     const allowed = `the migration from version ${version - 1}, which this node's state has; put it back. ${fillTheGap(version)}. ${START_AFRESH}`;
     throw new ConfigError([{ option: `migrations.${version}`, value: undefined, allowed }]);
   }
-}
 
-/** @throws {ConfigError} that names the option, if `work` throws. */
-function blaming<T>(option: string, value: unknown, work: () => T): T {
-  try {
-    return work();
-  } catch (cause) {
-    const error = new ConfigError([{ option, value, allowed: "a function that accepts the cluster's state" }]);
-    throw Object.assign(error, { message: `${option} has failed: ${messageOf(cause)}`, cause });
+  /** Runs a function of a migration by the rules of the log. @throws {ConfigError} that names the option, if it throws. */
+  private blaming<T>(option: string, value: unknown, work: () => T): T {
+    try {
+      return this.isStrict ? work() : leniently(work);
+    } catch (cause) {
+      this.bugs.noteMigration(cause, option);
+      const error = new ConfigError([{ option, value, allowed: "a function that accepts the cluster's state" }]);
+      throw Object.assign(error, { message: `${option} has failed: ${safeMessageOf(cause)}`, cause });
+    }
   }
 }

@@ -4,6 +4,7 @@ import type { Codec } from "../../base/ports.js";
 import type { Host, StoreKind, StoreMember } from "../kind.js";
 import { sessionCodec } from "../sessions/session-codec.js";
 import { ReducerMigrator } from "./migrator.js";
+import { LostWrites } from "./lost-writes.js";
 import { refuseNewFields } from "./new-fields.js";
 import type { Reduced, ReducerMachine } from "./replicated-machine.js";
 
@@ -34,6 +35,7 @@ function memberOf<S, A>(host: Host, machine: ReducerMachine<S, A>, actionCodec: 
       const { state } = held.stored();
       evolution.upToDate(state); // throws if a migration is missing or fails
       refuseNewFields(evolution, state);
+      held.lostWrites = new LostWrites();
     },
 
     current: machine.current,
@@ -44,9 +46,9 @@ function memberOf<S, A>(host: Host, machine: ReducerMachine<S, A>, actionCodec: 
     actionCodec,
     format: stateCodec === undefined ? PROTOTYPE_FORMAT : 0,
     commandOf: (action) => action,
-    ownCommandOf: (action) => action,
     valueCodec: held.options.result === undefined ? null : held.resultCodec,
     exceptions: held.exceptions,
+    toldOutcome: (outcome, index) => held.toldOutcome(outcome, index),
     refuser: undefined,
 
     queryContext: (state, user) => ({ state, user }),

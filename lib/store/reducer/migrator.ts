@@ -1,6 +1,6 @@
 import { take } from "rxjs";
 import { START_AFRESH } from "../../base/development-advice.js";
-import { EVOLUTION_FORMAT, TIMER_EDITS_FORMAT } from "../../base/formats.js";
+import { EVOLUTION_FORMAT, STRICT_FORMAT, TIMER_EDITS_FORMAT } from "../../base/formats.js";
 import type { CommandGate } from "../../base/node-hook.js";
 import type { Comparable } from "../../base/comparable.js";
 import { messageOf, RaftError } from "../../base/errors.js";
@@ -27,7 +27,9 @@ import { formOf } from "./state-form.js";
 const FIELD_BYTES = 160;
 const CALL_MS = 3_000;
 
-type Contents = Pick<StateChange & { readonly type: "initial" }, "state" | "timers">;
+type Contents = Pick<StateChange & { readonly type: "initial" }, "state" | "timers"> & {
+  readonly format?: typeof STRICT_FORMAT;
+};
 
 /**
  * Writes the entries that change a store's state other than by actions, and holds back the actions that must follow them.
@@ -261,8 +263,8 @@ export class ReducerMigrator implements Migrator {
     if (!isLeader) await host.node.read(NO_QUERY, { timeoutMs: limits.timeoutMs });
     if (this.version === null) await host.whenVersion(stateVersion, limits);
     if (this.version !== null) return;
-    const { state } = this.encoded(program.initial, []);
-    await this.propose({ ...this.fieldsOf(newest, 0), type: "initial", stateVersion, state }, limits);
+    const contents = this.encoded(program.initial, []);
+    await this.propose({ ...this.fieldsOf(newest, 0), type: "initial", stateVersion, ...contents }, limits);
   }
 
   /** Logs the state of a cluster whose log doesn't begin with `initial`. */
@@ -331,12 +333,15 @@ export class ReducerMigrator implements Migrator {
   private encoded(state: unknown, rows: readonly Timer[]): Contents {
     const { host, machine } = this;
     const maxBytes = Math.min(MAX_WHOLE_STATE_BYTES, host.limits.maxCommandBytes - FIELD_BYTES);
+    const isStrict = host.node.metrics.value.versions.agreed.format >= STRICT_FORMAT;
+    const format = isStrict && ({ format: STRICT_FORMAT } as const);
     try {
-      const timers = rows.length === 0 ? undefined : formOf(null).encode(rows, maxBytes);
-      const bytes = timers === null ? null : machine.evolution.formOf().encode(state, maxBytes - (timers?.length ?? 0));
-      return bytes !== null && timers ? { state: bytes, timers } : { state: bytes };
+      const timers = rows.length === 0 ? undefined : formOf(null).encode(rows, maxBytes, false);
+      const leftBytes = maxBytes - (timers?.length ?? 0);
+      const bytes = timers === null ? null : machine.evolution.formOf().encode(state, leftBytes, isStrict);
+      return { ...format, state: bytes, ...(bytes !== null && timers && { timers }) };
     } catch {
-      return { state: null };
+      return { ...format, state: null };
     }
   }
 

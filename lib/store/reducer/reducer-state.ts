@@ -1,25 +1,38 @@
-import { decodeFrozenAtOnce, msgpackCodec } from "../../base/codec/index.js";
+import { decodeFrozenAtOnce, keepingBuffers, lenientCommandCodec, msgpackCodec } from "../../base/codec/index.js";
 import { BUFFER_FORMAT, PROTOTYPE_FORMAT } from "../../base/formats.js";
-import type { Committed } from "../../base/ports.js";
+import type { Codec, Committed } from "../../base/ports.js";
 import type { Warn } from "../../base/warning.js";
 import type { LogId, LogIndex } from "../../core/entry.js";
-import { BugWarnings } from "../bug-warnings.js";
+import type { BugWarnings } from "../bug-warnings.js";
 import { Contexts, type ReducerContext, TIMER_BYTES } from "../context.js";
 import { type Timer, TimerTable } from "../coordination/timer-table.js";
-import { likelyBugIn } from "../likely-bug.js";
+import { parksByEarlierRule } from "../earlier-bug-rule.js";
+import { kindOfException } from "../exceptions.js";
 import { RecentExceptions } from "../recent-exceptions.js";
-import { refusalMessageOf } from "../refusal-message.js";
+import { refusalMessageOf, safeRefusalOf } from "../refusal-message.js";
 import type { StateChange } from "./changes.js";
 import { checkedState, synchronous } from "./checked-state.js";
 import type { Evolution, Program } from "./evolution.js";
+import { LostWriteError, type LostWrites } from "./lost-writes.js";
 import type { Reduced, StoreEntry } from "./replicated-machine.js";
 import { type Begun, TransitionRecorder } from "./transition-recorder.js";
-import { StateGuard } from "./unchecked-state.js";
+import { copyOf, StateGuard } from "./unchecked-state.js";
 
 export interface ReducerOptions<S, A> extends Program<S, A> {
   readonly result?: ((state: S, action: A, previous: S) => unknown) | undefined;
   /** True if the reducer, and each `before`, gets a `ReducerContext`. */
   readonly context?: boolean | undefined;
+  /** Lets a test look at each action of a frozen state, once the reducer has accepted or refused it. */
+  readonly onReduced?: ((run: ReducerRun<S>) => void) | undefined;
+}
+
+export interface ReducerRun<S = unknown> {
+  readonly action: Committed<unknown>;
+  readonly previous: S;
+  /** Undefined if the reducer has refused the action. */
+  readonly next: S | undefined;
+  /** Runs the reducer with this action on another state, without any effect. */
+  readonly rerun: (state: S) => S;
 }
 
 type AnyReducer<S, A> = (state: S, action: A, context?: ReducerContext<A>) => S;
@@ -34,19 +47,24 @@ export class ReducerState<S, A> {
   /** The entry that has changed the state last. */
   index: LogIndex = 0;
   readonly timers = new TimerTable(TIMER_BYTES);
-  readonly contexts = new Contexts<A>(this.timers);
-  readonly recorder = new TransitionRecorder<S, A>(() => this.frozenState());
-  readonly resultCodec = msgpackCodec<unknown>();
+  readonly contexts: Contexts<A>;
+  readonly recorder: TransitionRecorder<S, A>;
+  readonly resultCodec: Codec<unknown>;
   readonly exceptions = new RecentExceptions();
-  readonly bugs: BugWarnings;
+  /** Null until the store is open, because a replayed action has no caller. */
+  lostWrites: LostWrites | null = null;
   private readonly guard: StateGuard;
 
   constructor(
     readonly options: ReducerOptions<S, A>,
     readonly evolution: Evolution<S, A>,
     warn: Warn,
+    readonly bugs: BugWarnings,
   ) {
-    this.bugs = new BugWarnings(warn, () => evolution.formOf().isFrozen);
+    const actionCodec = keepingBuffers(lenientCommandCodec<A>(), () => evolution.isStrict);
+    this.contexts = new Contexts(this.timers, actionCodec);
+    this.recorder = new TransitionRecorder(() => this.frozenState(), actionCodec);
+    this.resultCodec = keepingBuffers(msgpackCodec(), () => evolution.isStrict);
     this.guard = new StateGuard(warn);
     this.state = options.initial;
   }
@@ -59,41 +77,47 @@ export class ReducerState<S, A> {
       this.state = this.nextState(action, version);
     } catch (error) {
       this.exceptions.set(this.index, error);
-      if (transition !== null) this.recorder.end(transition, { error });
-      const message = refusalMessageOf(error);
+      const refusal = safeRefusalOf(error, this.index);
+      if (transition !== null) this.recorder.end(transition, refusal);
+      const message = this.evolution.isStrict ? refusal : refusalMessageOf(error);
       this.bugs.note(error, "the reducer", "action", this.index);
       return { ok: false, message };
     }
     if (transition !== null) this.recorder.end(transition);
     this.evolution.noteAccepted(action.version ?? 0);
-    return this.accepted(action, previous, version);
+    const outcome = this.accepted(action, previous, version);
+    if (this.lostWrites?.isSuspect(action.command, previous, this.state) === true)
+      this.findLostWrite(this.lostWrites, action, previous, version);
+    return outcome;
+  }
+
+  /** See `StoreMember.toldOutcome`. The stored outcome of an earlier format has the text of a bug. */
+  toldOutcome(outcome: Reduced, index: LogIndex): Reduced {
+    if (!this.exceptions.has(index)) return outcome;
+    const error = this.exceptions.get(index);
+    if (error instanceof LostWriteError) return { ok: false, message: error.message };
+    return outcome.ok ? outcome : { ok: false, message: safeRefusalOf(error, index) };
   }
 
   /** Even if nothing is due, the entry counts as a change. Otherwise the index would depend on this node's `initial`. */
   fire(entry: Required<StoreEntry<A>>, fired: A[]): Reduced {
-    const { term, firing, entryContext } = entry;
+    const { term, format, firing, entryContext } = entry;
     this.begin(entry);
     this.timers.fire(firing, this.index, entryContext.now, (timer) => {
-      const action = {
-        index: this.index,
-        term,
-        command: this.contexts.actionOf(timer),
-        format: PROTOTYPE_FORMAT,
-        entryContext,
-      };
+      const action = { index: this.index, term, command: this.contexts.actionOf(timer), format, entryContext };
       fired.push(action.command);
       const transition = this.beginTransition(action, fired.length, timer);
       try {
         this.state = this.nextState(action, this.begin(action), timer.user);
       } catch (error) {
-        // A member that has not heard of the format yet may still propose an older entry.
-        if ((firing.parks || timer.retry !== undefined) && likelyBugIn(error, true) !== null) {
+        if (this.parks(error, timer, firing)) {
           this.bugs.noteParked(error, "the reducer", timer.name);
           return "park";
         }
-        if (transition !== null) this.recorder.end(transition, { error });
+        const refusal = safeRefusalOf(error, this.index);
+        if (transition !== null) this.recorder.end(transition, refusal);
         this.bugs.note(error, "the reducer", "timer", this.index);
-        throw error;
+        return { refusal };
       }
       if (transition !== null) this.recorder.end(transition);
       return undefined;
@@ -136,6 +160,34 @@ export class ReducerState<S, A> {
     this.guard.reset();
   }
 
+  private parks(error: unknown, timer: Timer, firing: { readonly parks: boolean }): boolean {
+    if (this.evolution.isStrict) return kindOfException(error) !== "refusal";
+    // A member that has not heard of the format yet may still propose an older entry.
+    return (firing.parks || timer.retry !== undefined) && parksByEarlierRule(error);
+  }
+
+  private findLostWrite(lostWrites: LostWrites, action: StoreEntry<A>, previous: S, version: number): void {
+    if (!this.isFrozenFor(action)) return;
+    const lost = lostWrites.check(action.command, previous, this.rerunOf(action, version));
+    if (lost === null) return;
+    this.exceptions.set(this.index, lost);
+    this.bugs.note(lost, "the reducer", "action", this.index);
+  }
+
+  private isFrozenFor(action: StoreEntry<A>): boolean {
+    return this.evolution.formOf().isFrozen && action.isUnchecked !== true;
+  }
+
+  private rerunOf({ command, entryContext, index }: StoreEntry<A>, version: number): (state: S) => S {
+    const reducer = this.reducerOf(version);
+    if (this.options.context !== true || entryContext === undefined) return (state) => reducer(state, command);
+    return (state) => reducer(state, command, this.contexts.inert(entryContext, index));
+  }
+
+  private reducerOf(version: number): AnyReducer<S, A> {
+    return (this.evolution.migrationFrom(version)?.before ?? this.options.reducer) as AnyReducer<S, A>;
+  }
+
   private beginTransition(action: StoreEntry<A>, nth: number, timer?: Timer): Begun<S, A> | null {
     this.recorder.feed.latest = action.index;
     if (!this.recorder.isWanted) return null;
@@ -155,7 +207,20 @@ export class ReducerState<S, A> {
 
   /** @param payer the user whose share the action's timers take. @throws what refuses the action. */
   private nextState(action: StoreEntry<A>, version: number, payer?: string): S {
-    const reducer = (this.evolution.migrationFrom(version)?.before ?? this.options.reducer) as AnyReducer<S, A>;
+    const { onReduced } = this.options;
+    if (onReduced === undefined || !this.isFrozenFor(action)) return this.invoke(action, version, payer);
+    const original = { ...action, command: copyOf(action.command) }; // the reducer may change the action
+    const rerun = (state: S): S => this.rerunOf({ ...original, command: copyOf(original.command) }, version)(state);
+    let next: S | undefined;
+    try {
+      return (next = this.invoke(action, version, payer));
+    } finally {
+      onReduced({ action: original, previous: this.state, next, rerun });
+    }
+  }
+
+  private invoke(action: StoreEntry<A>, version: number, payer?: string): S {
+    const reducer = this.reducerOf(version);
     const { command, entryContext } = action;
     if (this.options.context !== true || entryContext === undefined)
       return this.checked(reducer(this.state, command), this.state, action);

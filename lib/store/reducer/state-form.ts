@@ -2,7 +2,7 @@ import { type Page, StablePage } from "../../base/comparable.js";
 import { concatBytes } from "../../base/chunks.js";
 import { type Codec, encodeToBytes } from "../../base/ports.js";
 import { digestOf } from "../../base/codec/digest.js";
-import { decodeFrozen, decodeFrozenAtOnce, encodeInSlices } from "../../base/codec/index.js";
+import { decodeFrozen, decodeFrozenAtOnce, encodeState } from "../../base/codec/index.js";
 import { isBuffer } from "../../base/codec/plain-data.js";
 import { freezeWithPrototypes } from "../../base/codec/prototypes.js";
 import { tableBuilder } from "../table/table.js";
@@ -11,15 +11,15 @@ import { MAX_WHOLE_STATE_BYTES } from "./changes.js";
 /** The two kinds of state: frozen plain data, and anything that a `stateCodec` encodes. */
 export interface StateForm<S> {
   readonly isFrozen: boolean;
-  /** Returns null if the bytes would exceed the limit. */
-  encode(state: S, maxBytes: number): Uint8Array | null;
+  /** Returns null if the bytes would exceed the limit. See `encodeState` for `keepsSharing`. */
+  encode(state: S, maxBytes: number, keepsSharing: boolean): Uint8Array | null;
   decode(bytes: Uint8Array): S;
   /** Returns the state, or a copy if a function might change it. */
   lent(state: S): S;
   /** Returns a new state as a snapshot would restore it. @throws if it is no valid state. */
   adopted(state: S, checkedBefore?: S): S;
   /** Returns the bytes for a snapshot. Later actions don't change them. */
-  slicesOf(state: S): Iterable<Uint8Array>;
+  slicesOf(state: S, keepsSharing: boolean): Iterable<Uint8Array>;
   restore(chunks: AsyncIterable<Uint8Array>): Promise<S>;
   /** Stands for the value of a state. Empty if that is not plain data. */
   digestOf(state: S): string;
@@ -34,10 +34,10 @@ export function formOf<S>(codec: Codec<S> | null | undefined): StateForm<S> {
 function frozenForm<S>(): StateForm<S> {
   return {
     isFrozen: true,
-    encode(state, maxBytes) {
+    encode(state, maxBytes, keepsSharing) {
       const slices: Uint8Array[] = [];
       let bytes = 0;
-      for (const slice of encodeInSlices(state, true)) {
+      for (const slice of encodeState(state, keepsSharing)) {
         bytes += slice.length;
         if (bytes > maxBytes) return null;
         slices.push(slice);
@@ -47,7 +47,7 @@ function frozenForm<S>(): StateForm<S> {
     decode: (bytes) => decodeFrozenAtOnce(bytes, tableBuilder) as S,
     lent: (state) => state,
     adopted: (state, checkedBefore) => freezeWithPrototypes(state, checkedBefore, { has: isBuffer }),
-    slicesOf: (state) => encodeInSlices(state, true),
+    slicesOf: encodeState,
     restore: (chunks) => decodeFrozen(chunks, tableBuilder) as Promise<S>,
     digestOf: (state) => digestOf(state).text,
     pageOf: (state) => new StablePage(state, undefined, true),

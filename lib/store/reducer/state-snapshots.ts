@@ -41,7 +41,7 @@ export function stateSnapshots<S, A>(
       };
       return withHead(
         timers.size === 0 ? head : { ...head, timers: timers.view() },
-        evolution.formOf().slicesOf(held.stored().state),
+        evolution.formOf().slicesOf(held.stored().state, evolution.isStrict),
       );
     },
     async restore(chunks: AsyncIterable<Uint8Array>) {
@@ -50,6 +50,7 @@ export function stateSnapshots<S, A>(
         const head = await readHead(reader);
         if (Object.is(head.index, MERE_INITIAL)) await resetMachine();
         else await restoreState(head, reader);
+        evolution.takeFormatOfSnapshot();
         journal.restore(head.journal);
         journal.publish();
       } finally {
@@ -61,6 +62,7 @@ export function stateSnapshots<S, A>(
       dropped = held.frozenState();
       held.replace(initial, 0);
       evolution.reset();
+      evolution.isStrict = false;
       timers.restore([]);
       journal.restore(undefined);
       contexts.reset();

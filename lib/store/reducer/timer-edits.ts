@@ -2,6 +2,7 @@
 import type { Codec } from "../../base/ports.js";
 import { bytesOf, type Timer, type TimerEdit } from "../coordination/timer-table.js";
 import { type Capacity, UserCounts } from "../coordination/user-counts.js";
+import { withKind } from "../exceptions.js";
 import { synchronous } from "./checked-state.js";
 
 /** Returns the new action of a timer, or null to drop the timer. */
@@ -33,7 +34,8 @@ export function timerEdits(
     }
     const payload = codec.encode(next).slice(); // the codec shares a buffer among its results
     const size = bytesOf({ ...timer, payload });
-    if (bytes.exceeded(timer.user, size) !== null) throw new RangeError("the timers have no room for the new actions");
+    if (bytes.exceeded(timer.user, size) !== null)
+      throw withKind(new RangeError("the timers have no room for the new actions"), "limit");
     bytes.add(timer.user, size);
     if (payload.length === old.length && payload.every((byte, at) => byte === old[at])) continue;
     onChanged?.(next);

@@ -1,10 +1,8 @@
-import { lenientCommandCodec } from "../../base/codec/index.js";
-import { textOf } from "../../base/errors.js";
+import type { Codec } from "../../base/ports.js";
 import type { LogId, LogIndex } from "../../core/entry.js";
 import { Journal } from "../coordination/pipes/journal.js";
 import type { Row } from "../coordination/pipes/rows.js";
 import type { Timer } from "../coordination/timer-table.js";
-import { refusalMessageOf } from "../refusal-message.js";
 import { TransitionFeed } from "../transition-feed.js";
 import { attribute, type Draft, idOf } from "../transitions.js";
 import type { StoreEntry } from "./replicated-machine.js";
@@ -21,10 +19,12 @@ export interface Begun<S, A> {
 export class TransitionRecorder<S, A> {
   readonly feed = new TransitionFeed<S, A>();
   readonly journal = new Journal();
-  private readonly codec = lenientCommandCodec<A>();
 
   /** @param frozenState returns the present state; undefined if the next action may change that in place. */
-  constructor(private readonly frozenState: () => S | undefined) {}
+  constructor(
+    private readonly frozenState: () => S | undefined,
+    private readonly codec: Codec<A>,
+  ) {}
 
   get isWanted(): boolean {
     return this.feed.isObserved || this.journal.hasPipes;
@@ -39,9 +39,7 @@ export class TransitionRecorder<S, A> {
     };
   }
 
-  /** @param failure has what the reducer has thrown. */
-  end({ entry, transition, row }: Begun<S, A>, failure?: { readonly error: unknown }): void {
-    const refusal = failure && textOf(refusalMessageOf(failure.error));
+  end({ entry, transition, row }: Begun<S, A>, refusal?: string): void {
     if (row !== null) this.journal.add(entry, refusal === undefined ? row : { ...row, refusal });
     if (transition !== null) this.note(transition, refusal);
   }

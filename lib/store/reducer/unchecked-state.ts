@@ -1,5 +1,7 @@
 import type { Warn } from "../../base/warning.js";
-import { freezeState, isBuffer, kindOf, type Tolerance } from "../../base/codec/plain-data.js";
+import { freezeState, type Tolerance } from "../../base/codec/freeze.js";
+import { freezeDate } from "../../base/codec/frozen-date.js";
+import { isBuffer, kindOf } from "../../base/codec/plain-data.js";
 import { freezeWithPrototypes } from "../../base/codec/prototypes.js";
 
 /**
@@ -77,6 +79,7 @@ export class StateGuard {
   private freezeAny(value: unknown, seen: Set<unknown>): void {
     if (typeof value !== "object" || value === null || seen.has(value)) return;
     seen.add(value);
+    if (kindOf(value) === "date" && Object.isExtensible(value)) freezeDate(value as Date);
     if (!isContainer(value) || Object.getPrototypeOf(value) === null) this.tolerated.add(value);
     if (isContainer(value)) for (const child of Object.values(Object.freeze(value))) this.freezeAny(child, seen);
   }

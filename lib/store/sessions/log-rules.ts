@@ -23,5 +23,5 @@ export interface LogRules<R> {
   readonly shortened: (result: R, characters: number) => R;
   /** Hears of each `Basis`, which only the commands of a database have. It must not change the state. */
   readonly noteBasis: (basis: Basis, isStale: boolean, entry: LogId) => void;
-  readonly beforeRestore: (neededVersion: number) => void;
+  readonly beforeRestore: (neededVersion: number, format: number) => void;
 }

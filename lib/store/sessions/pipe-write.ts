@@ -14,7 +14,7 @@ export function pipeWrite({ admission, internals }: PipeService): Propose {
   async function admit(command: unknown, options: CallOptions): Promise<Applied<unknown>> {
     const limits = limitsOf("propose", options, internals.checkCall(options), clock);
     // The caller may change the command while it waits.
-    const payload = encodeCommand(commandCodec, command, internals.limits.maxCommandBytes);
+    const payload = encodeCommand(commandCodec, command, internals.limits.maxCommandBytes, 0, internals.keepsBuffers());
     const send = (): Promise<Applied<unknown>> => {
       const timeoutMs = Math.max(1, Math.round(limits.deadline - clock.now()));
       return propose(commandCodec.decode(payload), { ...options, timeoutMs });

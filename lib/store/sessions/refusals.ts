@@ -9,6 +9,15 @@ const ROW_BYTES = 64;
 /** A message may quote a client's action, which may have a megabyte. */
 const MAX_CHARACTERS = 1_000;
 
+interface RefusalRules {
+  /** False for a command that nobody has dispatched. Default: all are actions. */
+  readonly isAction?: (command: unknown) => boolean;
+  /** True for a command that says itself whether it was refused. Default: none does. */
+  readonly hasOutcome?: (command: unknown) => boolean;
+  /** See `StoreMember.toldOutcome`. */
+  readonly told: (outcome: Reduced, index: LogIndex) => Reduced;
+}
+
 /**
  * The latest actions that this process has seen refused, because the log has no outcomes. They are no part of the
  * replicated state.
@@ -22,17 +31,11 @@ export class Refusals {
   /** No refusal from this index on is missing. Infinity before the first batch. */
   knownFrom: LogIndex = Infinity;
 
-  /**
-   * @param isAction false for a command that nobody has dispatched.
-   * @param hasOutcome true for a command that says itself whether it was refused.
-   */
-  constructor(
-    private readonly isAction: (command: unknown) => boolean = () => true,
-    private readonly hasOutcome: (command: unknown) => boolean = () => false,
-  ) {}
+  constructor(private readonly rules: RefusalRules) {}
 
   isForgotten(index: LogIndex, command: unknown): boolean {
-    return index < this.knownFrom && this.isAction(command) && !this.hasOutcome(command);
+    const { isAction, hasOutcome } = this.rules;
+    return index < this.knownFrom && isAction?.(command) !== false && hasOutcome?.(command) !== true;
   }
 
   at(index: LogIndex): string | undefined {
@@ -47,8 +50,8 @@ export class Refusals {
       const outcome = outcomes[at] as Reduced;
       if (outcome.ok) continue;
       const { index, command } = entries[at] as Committed<unknown>;
-      if (!this.isAction(command)) continue;
-      this.add(index, shortRefusal(outcome.message));
+      if (this.rules.isAction?.(command) === false) continue;
+      this.add(index, shortRefusal((this.rules.told(outcome, index) as typeof outcome).message));
       count += 1;
     }
     return count;

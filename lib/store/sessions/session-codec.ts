@@ -4,6 +4,7 @@ import {
   COORDINATION_FORMAT,
   PARKING_FORMAT,
   PROTOTYPE_FORMAT,
+  STRICT_FORMAT,
   TIMER_EDITS_FORMAT,
 } from "../../base/formats.js";
 import type { Codec } from "../../base/ports.js";
@@ -34,6 +35,8 @@ import { LIMITS } from "./session-limits.js";
  *   migrate      14  like 10, with `format` 4
  *   slots, pipe  15  like 10, with `format` 5
  *   fire         16  like 10, with `format` 7
+ *   command      17  like 2, with `format` 8
+ *   any other    18  like 10, with `format` 8
  *
  * A build that doesn't know a type stops applying. Type 10 is for the commands of locks and of expiry, and for all with
  * `terms`. The types 1 to 4 add 64 to their first byte if they have `format` 2.
@@ -63,7 +66,16 @@ const STAMP = 13;
 const GENERAL_OF_FORMAT_4 = 14;
 const GENERAL_OF_FORMAT_5 = 15;
 const GENERAL_OF_FORMAT_7 = 16;
-const GENERAL_KINDS = [GENERAL, GENERAL_OF_FORMAT_3, GENERAL_OF_FORMAT_4, GENERAL_OF_FORMAT_5, GENERAL_OF_FORMAT_7];
+const COMMAND_OF_FORMAT_8 = 17;
+const GENERAL_OF_FORMAT_8 = 18;
+const GENERAL_KINDS = [
+  GENERAL,
+  GENERAL_OF_FORMAT_3,
+  GENERAL_OF_FORMAT_4,
+  GENERAL_OF_FORMAT_5,
+  GENERAL_OF_FORMAT_7,
+  GENERAL_OF_FORMAT_8,
+];
 const GENERAL_HEAD_BYTES = 5;
 const OF_FORMAT_2 = 64;
 const FIELDS = {
@@ -78,6 +90,9 @@ const FIELDS = {
 } as const;
 
 type CommandType = keyof typeof FIELDS;
+
+/** Encodes a command of the application after so many free bytes. */
+type EncodeInner<C> = (command: C, headBytes: number) => Uint8Array;
 
 /** The length of the head of a `command`: all that comes before the application's own bytes. A `Stamp` comes on top. */
 export const COMMAND_HEAD_BYTES = headBytesOf("command");
@@ -135,6 +150,7 @@ export function sessionCodec<C>(inner: Codec<C>, version = Infinity): Codec<Sess
     if (first > UNCHECKED) command["isUnchecked"] = true;
     if (first % UNCHECKED === COMMAND_OF_FORMAT_1) command["format"] = 1;
     if (first % UNCHECKED === COMMAND_OF_FORMAT_3) command["format"] = PROTOTYPE_FORMAT;
+    if (first % UNCHECKED === COMMAND_OF_FORMAT_8) command["format"] = STRICT_FORMAT;
     if (first % UNCHECKED > OF_FORMAT_2) command["format"] = COORDINATION_FORMAT;
     if (hasName) command["name"] = new TextDecoder().decode(bytes.subarray(headBytes));
     if (hasPayload) withPayload(command, bytes.subarray(headBytes));
@@ -153,10 +169,12 @@ export function sessionCodec<C>(inner: Codec<C>, version = Infinity): Codec<Sess
     return command;
   };
   return ownCodec({
-    encode: boundedEncode((command, freeBytes, maxBytes) => {
+    encode: boundedEncode((command, freeBytes, maxBytes, keepsBuffers) => {
       checkCommand(command);
-      if (isGeneral(command)) return encodeGeneral(command, inner, fieldsCodec, freeBytes, maxBytes);
-      const bytes = encodeBody(command, inner, freeBytes + stampBytesOf(command) + headBytesOf(command.type), maxBytes);
+      const encodeInner: EncodeInner<C> = (value, headBytes) =>
+        encodeCommand(inner, value, maxBytes, headBytes, keepsBuffers);
+      if (isGeneral(command)) return encodeGeneral(command, encodeInner, fieldsCodec, freeBytes);
+      const bytes = encodeBody(command, encodeInner, freeBytes + stampBytesOf(command) + headBytesOf(command.type));
       writeHead(command, freeBytes === 0 ? bytes : bytes.subarray(freeBytes));
       return bytes;
     }),
@@ -187,16 +205,14 @@ function isGeneral(command: LoggedCommand<unknown>): boolean {
 
 function encodeGeneral<C>(
   logged: LoggedCommand<C>,
-  inner: Codec<C>,
+  encodeInner: EncodeInner<C>,
   fieldsCodec: Codec<Record<string, unknown>>,
   freeBytes: number,
-  maxBytes: number,
 ): Uint8Array {
   const { command, ...others } = logged as LoggedCommand<C> & { readonly command: C };
   const fields = fieldsCodec.encode(others);
   const headBytes = freeBytes + GENERAL_HEAD_BYTES + fields.length;
-  const bytes =
-    logged.type === "command" ? encodeCommand(inner, command, maxBytes, headBytes) : new Uint8Array(headBytes);
+  const bytes = logged.type === "command" ? encodeInner(command, headBytes) : new Uint8Array(headBytes);
   bytes[freeBytes] = generalKindOf(logged);
   new DataView(bytes.buffer, bytes.byteOffset, bytes.length).setUint32(freeBytes + 1, fields.length);
   bytes.set(fields, freeBytes + GENERAL_HEAD_BYTES);
@@ -204,6 +220,7 @@ function encodeGeneral<C>(
 }
 
 function generalKindOf(logged: LoggedCommand<unknown>): number {
+  if ("format" in logged && logged.format === STRICT_FORMAT) return GENERAL_OF_FORMAT_8;
   if (logged.type === "fire" && logged.format === PARKING_FORMAT) return GENERAL_OF_FORMAT_7;
   if (logged.type === "migrate" && logged.format === TIMER_EDITS_FORMAT) return GENERAL_OF_FORMAT_4;
   if (logged.type === "pipe" || (logged.type === "slots" && logged.format === CLEAN_STOP_FORMAT))
@@ -223,9 +240,8 @@ export function checkCommand(command: unknown): void {
 }
 
 /** Returns `headBytes` free bytes, followed by what comes after the numbers of the command. */
-function encodeBody<C>(command: SessionCommand<C>, inner: Codec<C>, headBytes: number, maxBytes: number): Uint8Array {
-  if (command.type === "command" || command.type === "plain")
-    return encodeCommand(inner, command.command, maxBytes, headBytes);
+function encodeBody<C>(command: SessionCommand<C>, encodeInner: EncodeInner<C>, headBytes: number): Uint8Array {
+  if (command.type === "command" || command.type === "plain") return encodeInner(command.command, headBytes);
   const name = FIELDS[command.type][0] === "slot" && "name" in command ? new TextEncoder().encode(command.name) : [];
   const bytes = new Uint8Array(headBytes + name.length);
   bytes.set(name, headBytes);
@@ -264,6 +280,7 @@ function kindOf(command: SessionCommand<unknown>): number {
   if (!("wallTime" in command)) return kind;
   if (command.format === COORDINATION_FORMAT) return kind + OF_FORMAT_2;
   if (command.format === PROTOTYPE_FORMAT && command.type === "command") return COMMAND_OF_FORMAT_3;
+  if (command.format === STRICT_FORMAT && command.type === "command") return COMMAND_OF_FORMAT_8;
   return command.format === 1 && command.type === "command" ? COMMAND_OF_FORMAT_1 : kind;
 }
 
@@ -309,6 +326,7 @@ function readStampedAction(view: DataView): Record<string, unknown> {
 function typeOf(firstByte: number): CommandType {
   if (firstByte === 0) throw notACommand();
   const kind = firstByte % UNCHECKED;
+  if (kind === COMMAND_OF_FORMAT_8) return "command";
   const type = KINDS[(kind > OF_FORMAT_2 && kind <= OF_FORMAT_2 + 4 ? kind - OF_FORMAT_2 : kind) - 1];
   if (type !== undefined) return type;
   const cause = new OutdatedError(FORMAT, FORMAT + 1, null, "the command");

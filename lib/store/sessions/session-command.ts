@@ -62,10 +62,10 @@ export type SessionCommand<C> =
 
 export interface Stamped {
   /**
-   * The format of rxraft by whose rules this command and all later ones are applied. Only a `command` has 1, 3 or 6.
+   * The format of rxraft by whose rules this command and all later ones are applied. Only a `command` has 1, 3, 6 or 8.
    * @internal
    */
-  readonly format?: 1 | 2 | 3 | 6;
+  readonly format?: 1 | 2 | 3 | 6 | 8;
   /**
    * Counts only from format 2 on.
    * @internal

@@ -1,7 +1,7 @@
 import type { ByteReader } from "../../base/chunks.js";
 import { EncodingError, OutdatedError } from "../../base/errors.js";
 import { fieldsOf, isCount } from "../../base/fields.js";
-import { COORDINATION_FORMAT, EVOLUTION_FORMAT } from "../../base/formats.js";
+import { COORDINATION_FORMAT, EVOLUTION_FORMAT, STRICT_FORMAT } from "../../base/formats.js";
 import { hasCleanStops, type ScheduleProgress } from "../coordination/schedule-table.js";
 import { decodeSection, encodeSection } from "../coordination/section.js";
 import type { CoordinationView } from "../coordination/tables.js";
@@ -42,12 +42,16 @@ import { META_REFUSALS } from "./command-meta.js";
  * Version 9 says that a key has used format 6. The section has the table's `format` and the keys' `maxBytes`. The keys
  * themselves follow the section (see `encodePages`).
  *
+ * Version 10 has the layout of version 9, and says that a command has used format 8. Without `maxBytes`, its keys are in
+ * the section.
+ *
  * In a `result` row, a length of 2^32 − 1 means that the result could not be encoded. The lengths just below it stand for
  * the `META_REFUSALS`. The table has no checksum, because the storage adds one. Two nodes in the same state write the
  * same bytes.
  */
 const MAGIC = 0x52585345;
-const VERSION = 9;
+const VERSION = 10;
+const VERSION_OF_FORMAT_6 = 9;
 const VERSION_OF_FORMAT_5 = 8;
 const VERSION_OF_FORMAT_4 = 7;
 const VERSION_OF_FORMAT_3 = 6;
@@ -95,7 +99,7 @@ export function* encodeTable(view: TableView<KeysView>, sharesPages = false): It
     keys: { minute, maxBytes, count, pages } = { minute: 0, count: 0, pages: [] },
   } = view;
   const chunk = new Chunk();
-  const version = maxBytes === undefined ? versionFor(format, schedules, head, hasJournal) : VERSION;
+  const version = versionFor(view);
   chunk.u32(MAGIC).u32(version).f64(neededVersion).f64(time).f64(skippedFrom).u32(skipped.length).u32(sessions.length);
   for (const index of skipped) {
     if (!chunk.hasRoomFor(8)) yield chunk.take();
@@ -140,13 +144,10 @@ export function* encodeTable(view: TableView<KeysView>, sharesPages = false): It
 }
 
 /** The oldest version that can hold the table, so that older builds read it for as long as possible. */
-function versionFor(
-  format: number,
-  schedules: TableView["schedules"],
-  head: string | undefined,
-  hasJournal = false,
-): number {
-  if (hasJournal || hasCleanStops(schedules)) return VERSION_OF_FORMAT_5;
+function versionFor({ format = 0, keys, schedules, head, hasJournal }: TableView<KeysView>): number {
+  if (format >= STRICT_FORMAT) return VERSION;
+  if (keys?.maxBytes !== undefined) return VERSION_OF_FORMAT_6;
+  if (hasJournal === true || hasCleanStops(schedules)) return VERSION_OF_FORMAT_5;
   if (head !== undefined) return VERSION_OF_FORMAT_4;
   if (format >= EVOLUTION_FORMAT) return VERSION_OF_FORMAT_3;
   if (format === COORDINATION_FORMAT) return VERSION_OF_FORMAT_2;

@@ -1,5 +1,6 @@
 import { digestOfRow } from "../../base/codec/digest.js";
-import { isBuffer, type Tolerance } from "../../base/codec/plain-data.js";
+import type { Tolerance } from "../../base/codec/freeze.js";
+import { isBuffer } from "../../base/codec/plain-data.js";
 import { freezeWithPrototypes } from "../../base/codec/prototypes.js";
 import { type Hash, type Key, Rows, type RowsBuilder } from "../../base/codec/rows.js";
 import { type Bound, boundsOf, checkedKey, compareKeys, keptKey, type Range } from "./keys.js";
@@ -8,6 +9,9 @@ import { BTree, type SortedMap } from "./tree.js";
 type Tree<V> = SortedMap<Bound, V>;
 
 const ROW: Tolerance = { has: isBuffer, name: "row" };
+
+/** Makes a table that waits for `fill`. */
+const FILLED_LATER: readonly never[] = [];
 
 /** Hands a table its rows without another check. */
 class Contents<V> {
@@ -46,21 +50,16 @@ class Contents<V> {
  * store.state.value.range({ prefix: ['ann'], limit: 20 });
  */
 export class Table<V, K extends Key = Key> extends Rows implements Iterable<[K, V]> {
-  readonly size: number;
+  declare readonly size: number;
   /** @internal */
-  readonly sum: Hash;
-  private readonly tree!: Tree<V>;
+  declare readonly sum: Hash;
+  declare private readonly tree: Tree<V>;
 
   /** @throws like `with`. */
   constructor(entries: Iterable<readonly [K, V]> = []) {
     super();
     if (new.target !== Table) throw new TypeError("a Table has no subclasses, because a snapshot would lose them");
-    const contents = entries instanceof Contents ? (entries as Contents<V>) : contentsOf(entries);
-    this.size = contents.tree.size;
-    this.sum = contents.sum;
-    // Not enumerable, because equal tables may have differently shaped trees. Not `#tree`, because a proxy hides that.
-    Object.defineProperty(this, "tree", { value: contents.tree });
-    Object.freeze(this);
+    if (entries !== FILLED_LATER) fill(this, contentsOf(entries));
   }
 
   get(key: K): V | undefined {
@@ -132,21 +131,29 @@ export class Table<V, K extends Key = Key> extends Rows implements Iterable<[K, 
   }
 
   private changed(key: K, row: V | undefined, old: V | undefined): Table<V, K> {
-    return tableOf(new Contents(this.tree.clone(), this.sum).set(keptKey(key), row, old));
+    return fill(new Table<V, K>(FILLED_LATER), new Contents(this.tree.clone(), this.sum).set(keptKey(key), row, old));
   }
 }
 
 /** Builds a table from the rows of a snapshot, which the decoder has checked and frozen. */
 export function tableBuilder(): RowsBuilder {
   const contents = new Contents<unknown>();
+  const table = new Table<unknown>(FILLED_LATER);
   return {
+    table,
     add: (key, row) => void contents.set(checkedKey(key), row),
-    finish: () => tableOf(contents),
+    finish: () => fill(table, contents),
   };
 }
 
-function tableOf<V, K extends Key>(contents: Contents<V>): Table<V, K> {
-  return new Table(contents as never);
+function fill<V, K extends Key>(table: Table<V, K>, { tree, sum }: Contents<V>): Table<V, K> {
+  const fields: { size: number; sum: Hash } = table;
+  fields.size = tree.size;
+  fields.sum = sum;
+  // Not enumerable, because equal tables may have differently shaped trees. Not `#tree`, because a proxy hides that.
+  Object.defineProperty(table, "tree", { value: tree });
+  Object.freeze(table);
+  return table;
 }
 
 function contentsOf<V>(entries: Iterable<readonly [Key, V]>): Contents<V> {

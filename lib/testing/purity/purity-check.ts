@@ -3,12 +3,14 @@ import { DivergedError, messageOf } from "../../base/errors.js";
 import { fieldsOf } from "../../base/fields.js";
 import type { Committed } from "../../base/ports.js";
 import { printWarning } from "../../base/warning.js";
-import { parsePattern } from "../../base/codec/path.js";
+import { parsePattern, pathText } from "../../base/codec/path.js";
 import { shortened } from "../../node/comparison/messages.js";
 import { preview } from "../../node/comparison/preview.js";
 import type { LogIndex, NodeId } from "../../core/entry.js";
 import { type CompareOptions, compareOptionsOf } from "../../node/engine/comparison/options.js";
-import { shiftOf, withShiftedDate } from "./shifted-date.js";
+import type { ReducerRun } from "../../store/reducer/reducer-state.js";
+import { Reruns } from "./reruns.js";
+import { shiftOf, withShiftedTime } from "./shifted-time.js";
 import { type Sighting, Sightings } from "./sightings.js";
 
 /** Without `strict`, each action earns this much work, in the units of `Digest`. That is about 1 µs for each member. */
@@ -42,6 +44,7 @@ export class PurityCheck {
   /** The latest action that any member has applied. */
   lastIndex: LogIndex = 0;
   readonly #sightings: Sightings<Run>;
+  readonly #reruns: Reruns;
   readonly #reportedPaths = new Set<string>();
   #credit = MAX_CREDIT;
   #starts = 0;
@@ -61,7 +64,9 @@ export class PurityCheck {
     private readonly fail: (error: DivergedError) => void,
   ) {
     this.isStrict = strict;
-    this.#sightings = new Sightings(ignore.map((path) => parsePattern(path) ?? []));
+    const ignored = ignore.map((path) => parsePattern(path) ?? []);
+    this.#sightings = new Sightings(ignored);
+    this.#reruns = new Reruns(ignored);
   }
 
   get hasReported(): boolean {
@@ -75,7 +80,7 @@ export class PurityCheck {
 
   /** Runs code that must be deterministic. */
   shifted<T>({ shiftMs }: Run, work: () => T): T {
-    return this.isStrict ? withShiftedDate(shiftMs, work) : work();
+    return this.isStrict ? withShiftedTime(shiftMs, work) : work();
   }
 
   /** Call it when the state machine stands right after `action`. */
@@ -91,6 +96,14 @@ export class PurityCheck {
       if (!run.isOff && !first.witness.isOff) this.#blame(action, first, own, hasGap);
       run.isOff = true;
     }
+  }
+
+  /** Call it inside `shifted`, and before `compare`. Only the first member that applies an action runs it again. */
+  rerun<S>(run: ReducerRun<S>): void {
+    const { index, command } = run.action;
+    const mistake = index > this.lastIndex && !this.hasReported ? this.#reruns.mistakeIn(run as ReducerRun) : null;
+    if (mistake !== null)
+      this.report(pathText([]), `the action ${shortened(preview(command))} (entry ${index}) ${mistake}`);
   }
 
   /** Fails or warns, once for each path. */

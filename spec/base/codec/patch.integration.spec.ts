@@ -1,7 +1,7 @@
 import * as fc from "fast-check";
 import { msgpackCodec } from "../../../lib/base/codec/index.js";
 import { memberPatchBetween } from "../../../lib/base/codec/member-patch.js";
-import { freezeState } from "../../../lib/base/codec/plain-data.js";
+import { freezeState } from "../../../lib/base/codec/freeze.js";
 import { type Patch, patchBetween, patched } from "../../../lib/base/codec/patch.js";
 import { long } from "../../support/long.js";
 

@@ -1,4 +1,5 @@
 import { TimerTable } from "../../../lib/store/coordination/timer-table.js";
+import { msgpackCodec } from "../../../lib/base/codec/index.js";
 import { Contexts, TIMER_BYTES } from "../../../lib/store/context.js";
 import { DivergedError, type ReadOptions, type ReducerContext, whileHolding, whileLeader } from "rxraft";
 import { closeChunks } from "../../../lib/base/chunks.js";
@@ -177,7 +178,7 @@ describe("a reducer that has read the clock", () => {
 
   it("may still assign to `now` for an action that has no time", () => {
     const occasion = { now: 0, seed: 0, user: "", client: null };
-    const contexts = new Contexts(new TimerTable(TIMER_BYTES));
+    const contexts = new Contexts(new TimerTable(TIMER_BYTES), msgpackCodec());
     expect(contexts.run(occasion, 1, "", (context) => Object.assign(context, { now: 7 }).now)).toBe(7);
   });
 

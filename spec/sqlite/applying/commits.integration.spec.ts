@@ -282,7 +282,7 @@ describe("the commits of openDatabase", () => {
 
   it("warn once while they fail for lack of room, let queries go on, and are made up for", async () => {
     const codes: string[] = [];
-    const ofNode = { id: "a", now: 0, equalIndex: 0, keyBytes: 0, noteBasis: () => undefined };
+    const ofNode = { id: "a", now: 0, equalIndex: 0, keyBytes: 0, keepsBuffers: true, noteBasis: () => undefined };
     member.machine.member = { ...ofNode, warn: (code) => codes.push(code) };
     const fault = failing("COMMIT", "SQLITE_FULL");
     await member.clock.advance(5_000);

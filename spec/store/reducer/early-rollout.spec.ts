@@ -32,7 +32,7 @@ test("snapshots keep the version of a state whose first action came before a new
   for (let restarts = 0; restarts < 2; restarts += 1) {
     const snapshot = machine.snapshot();
     machine = upgraded();
-    machine.evolution.expectSnapshot(change.version);
+    machine.evolution.expectSnapshot(change.version, change.format);
     await machine.restore(snapshot);
     expect([machine.held.stored().state, machine.evolution.pending]).toEqual([OLD, 1]);
   }

@@ -1,4 +1,5 @@
 /** Prints the MiB that a full table of tiny timers takes, and one of tiny wills. Needs a heap of its own, and --expose-gc. */
+import { msgpackCodec } from "../../../lib/index.js";
 import { TimerTable } from "../../../lib/store/coordination/timer-table.js";
 import { Contexts, TIMER_BYTES } from "../../../lib/store/context.js";
 
@@ -12,7 +13,7 @@ function usedBytes(): number {
 
 function fullMibOf(kind: "timers" | "wills"): number {
   const timers = new TimerTable(TIMER_BYTES);
-  const contexts = new Contexts<number>(timers);
+  const contexts = new Contexts<number>(timers, msgpackCodec());
   kept.push(timers);
   const before = usedBytes();
   for (let n = 0; n < 30_000; n += 1) {

@@ -2,7 +2,7 @@ import * as fc from "fast-check";
 import { ActionRefusedError, type ReducerContext } from "rxraft";
 import { FORMAT } from "../../../lib/core/versions.js";
 import { TIMER_BYTES } from "../../../lib/store/context.js";
-import { likelyBugIn } from "../../../lib/store/likely-bug.js";
+import { parksByEarlierRule } from "../../../lib/store/earlier-bug-rule.js";
 import { storeMachine } from "../../../lib/store/reducer/replicated-machine.js";
 import { earlierDisks } from "../../support/earlier-members.js";
 import { recorded } from "../../support/recorded.js";
@@ -180,7 +180,7 @@ test("whatever happens, a member that restores snapshots fires like one that app
 });
 
 // Logged entries apply by this table for ever, on every version of Node.js.
-describe("the exceptions that park a timer", () => {
+describe("the exceptions that park a timer in an entry of format 7", () => {
   class PaymentError extends TypeError {}
   const recurse = (): number => recurse() + 1;
   const thrownBy = (code: () => unknown): unknown => {
@@ -204,15 +204,15 @@ describe("the exceptions that park a timer", () => {
     ["a negative length", () => new Array<number>(-1)],
     ["a negative length of bytes", () => new Uint8Array(-1)],
     ["too long a text", () => "x".repeat(2 ** 30)],
-  ])("include %s", (_, code) => expect(likelyBugIn(thrownBy(code), true)).not.toBeNull());
+  ])("include %s", (_, code) => expect(parksByEarlierRule(thrownBy(code))).toBe(true));
 
   it.each([new Error("paid"), new RangeError("too much"), new PaymentError("declined"), "paid", { code: 7 }, null])(
     "exclude %p",
-    (thrown) => expect(likelyBugIn(thrown, true)).toBeNull(),
+    (thrown) => expect(parksByEarlierRule(thrown)).toBe(false),
   );
 
   it("include an error whose stack can't be read", () => {
     const error = Object.defineProperty(new TypeError("a typo"), "stack", { get: recurse });
-    expect(likelyBugIn(error, true)).toBe(error);
+    expect(parksByEarlierRule(error)).toBe(true);
   });
 });

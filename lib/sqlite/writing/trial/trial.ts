@@ -1,27 +1,22 @@
 import { randomUUID } from "node:crypto";
-import {
-  ActionRefusedError,
-  CommandTooLargeError,
-  messageOf,
-  StorageError,
-  StorageFullError,
-} from "../../../base/errors.js";
-import { encodeCommand } from "../../../base/codec/index.js";
+import { ActionRefusedError, CommandTooLargeError, StorageError, StorageFullError } from "../../../base/errors.js";
+import { encodeCommand, keepingBuffers } from "../../../base/codec/index.js";
 import { DEFERRAL_FORMAT, SCHEMA_RULES_FORMAT } from "../../../base/formats.js";
 import { invariant } from "../../../core/invariant.js";
 import { bytesOf, type WillOwner, type Timer, type TimerEdit } from "../../../store/coordination/timer-table.js";
 import { timerCalls, type TimerScope } from "../../../store/context.js";
-import { likelyBugIn } from "../../../store/likely-bug.js";
+import { kindOfException, safeMessageOf, UNEXPECTED, unwrapped } from "../../../store/exceptions.js";
+import { MisplacedOptionsError, requiringOptionsRead } from "../../../store/misplaced-options.js";
 import { timerEdits } from "../../../store/reducer/timer-edits.js";
 import type { Reduced } from "../../../store/reducer/replicated-machine.js";
 import { rollBack } from "../../file/batch-transaction.js";
 import type { Admission } from "../../disk/admission.js";
 import { codeOf, reasonOf } from "../../base/driver.js";
-import { accepted, actionCodec, callOf, valueCodec } from "../../entries/calls.js";
-import { invoke } from "../../base/invoke.js";
+import { accepted, actionCodec, calleeOf, callOf, valueCodec } from "../../entries/calls.js";
+import { copyOfArguments, invoke } from "../../base/invoke.js";
 import { problemIn } from "../../migrations/checks/leftovers.js";
 import type { SqlBatch } from "../../base/plain-sql.js";
-import type { AnyTransactions, TransactionContext } from "../../base/program.js";
+import type { TransactionContext } from "../../base/program.js";
 import { pastingIn } from "../../text/pasting.js";
 import { type Definition, definitionsOf, inexactCallIn } from "../../text/schema.js";
 import { type ApplyContext, repeatWrites } from "../../applying/apply.js";
@@ -128,9 +123,11 @@ export class Trial {
     }
   }
 
-  /** @throws {StorageError | StorageFullError | CommandTooLargeError} */
-  call(action: readonly unknown[], caller: Caller): Tried {
-    return this.record(action, (recording) => this.run(recording, action, caller));
+  /** @throws {StorageError | StorageFullError | CommandTooLargeError | MisplacedOptionsError} */
+  call(action: readonly unknown[], caller: Caller, hasOptions?: boolean): Tried {
+    const tried = this.record(action, (recording) => this.run(recording, action, caller, hasOptions));
+    if (tried.error instanceof MisplacedOptionsError) throw tried.error;
+    return tried;
   }
 
   /** Throws like `call`. */
@@ -162,7 +159,7 @@ export class Trial {
     if (entry.outcome.ok) return { entry: this.withResult({ ...entry, timer: name }, result) };
     // The code may not fit the timer or the schema, and a timer has no caller who could try another member.
     const mayNotFit = program.migrations.length !== this.schema || versions.isMigrationWaiting;
-    if (mayNotFit || likelyBugIn(error, true) !== null) {
+    if (mayNotFit || kindOfException(error) !== "refusal") {
       if (applied !== undefined) timers.index.park(applied, this.now);
       if (mayNotFit) timers.warnOfMisfit(timer);
       else bugs.noteParked(error, `the transaction ${action[0]}`, name);
@@ -234,8 +231,8 @@ export class Trial {
     if (result === undefined) return entry;
     try {
       if (!this.place.journal.hasTable) encodeCommand(valueCodec, result, UNPIPED_RESULT_BYTES);
-      const whole = { ...entry, outcome: accepted(result) };
-      encodeCommand(actionCodec, whole, this.maxEntryBytes - ENVELOPE_BYTES);
+      const whole = { ...entry, outcome: accepted(result, this.place.keepsBuffers()) };
+      encodeCommand(actionCodec, whole, this.maxEntryBytes - ENVELOPE_BYTES, 0, true);
       return whole;
     } catch {
       return entry;
@@ -262,7 +259,8 @@ export class Trial {
     try {
       if (hasSavepoint) recording.watched(() => sql`SAVEPOINT raft_call`);
       recording.watched(() => this.admission.begin());
-      const outcome = accepted(slow.time("transaction", name, () => code(recording)));
+      const result = slow.time("transaction", name, () => code(recording));
+      const outcome = accepted(result, action.length > 0 && this.place.keepsBuffers());
       if (recording.fatal !== null) throw recording.fatal;
       if (hasSavepoint) recording.watched(() => sql`RELEASE raft_call`);
       else if (recording.hasSavepoints) this.markDirty(name);
@@ -275,7 +273,8 @@ export class Trial {
       else if (hasSavepoint) runner.db.exec("ROLLBACK TO raft_call; RELEASE raft_call");
       else if (recording.mayHaveWritten) this.markDirty(name);
       this.throwIfLocal(recording.fatal);
-      return { entry: effect({ texts: [], writes: [] }, { ok: false, message: reasonOf(error) }), error };
+      const message = action.length === 0 ? reasonOf(error) : refusalOf(error);
+      return { entry: effect({ texts: [], writes: [] }, { ok: false, message }), error };
     } finally {
       recording.end();
     }
@@ -294,11 +293,12 @@ export class Trial {
     this.needingSavepoint.add(name);
   }
 
-  private run(recording: Recording, [name, ...args]: readonly unknown[], { user, client, payer }: Caller): unknown {
-    const { program, access } = this.place;
+  private run(recording: Recording, [name, ...args]: readonly unknown[], caller: Caller, hasOptions = true): unknown {
+    const { user, client, payer } = caller;
+    const { program, access, keepsBuffers } = this.place;
     const encode = (action: unknown): Uint8Array => {
       callOf(program, action);
-      return actionCodec.encode(action);
+      return encodeCommand(actionCodec, action, Infinity, 0, keepsBuffers());
     };
     const { at, whenGone, cancel } = timerCalls(() => ({ client, payer, timers: this.timersOf(recording) }), {
       encode,
@@ -316,7 +316,9 @@ export class Trial {
         whenGone,
         cancel,
       };
-      return requireFinished(invoke(program.transactions[name as string] as AnyTransactions[string], context, args));
+      const callee = calleeOf(program, name as string);
+      const call = (copy: readonly unknown[]): unknown => requireFinished(invoke(callee.handler, context, copy));
+      return hasOptions ? call(copyOfArguments(args)) : requiringOptionsRead(callee, copyOfArguments(args), call);
     });
   }
 
@@ -387,14 +389,17 @@ export class Trial {
   }
 
   private timerEdits(): TimerEdit[] {
-    const { program, timers } = this.place;
+    const { program, timers, bugs, keepsBuffers } = this.place;
     const rewrite = program.timerMigrations?.[this.schema + 1];
     if (rewrite === undefined) return [];
+    const codec = keepingBuffers(actionCodec, keepsBuffers);
     try {
-      return timerEdits(timers.all(), DATABASE_TIMER_BYTES, rewrite, actionCodec, (action) => callOf(program, action));
+      return timerEdits(timers.all(), DATABASE_TIMER_BYTES, rewrite, codec, (action) => callOf(program, action));
     } catch (cause) {
       if (OF_THIS_MEMBER.test(codeOf(cause))) throw cause; // the rows are read on the way
-      throw new Error(`timerMigrations.${this.schema + 1} has failed: ${messageOf(cause)}`, { cause });
+      const option = `timerMigrations.${this.schema + 1}`;
+      bugs.noteMigration(cause, option);
+      throw new Error(`${option} has failed: ${safeMessageOf(cause)}`, { cause });
     }
   }
 
@@ -425,4 +430,10 @@ export class Trial {
       this.admission.isDiskAmple && definitionsOf(this.place.runner.db).some(({ name }) => name === "sqlite_sequence")
     );
   }
+}
+
+/** What the log says of a transaction that has thrown. Only this member has the text of a bug. */
+function refusalOf(error: unknown): string {
+  if (kindOfException(error) === "bug") return UNEXPECTED;
+  return reasonOf(typeof error === "string" ? error : unwrapped(error));
 }

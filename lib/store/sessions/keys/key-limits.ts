@@ -1,6 +1,6 @@
 /** The limits on idempotency keys, and how they get into the log and into errors. */
 import { isCount } from "../../../base/fields.js";
-import { KEY_BYTES_FORMAT } from "../../../base/formats.js";
+import { hasKeyBytes, KEY_BYTES_FORMAT } from "../../../base/formats.js";
 import { describeBytes } from "../../../events/words.js";
 import type { Capacity } from "../../coordination/user-counts.js";
 import type { LoggedResult, Stamped } from "../session-command.js";
@@ -24,7 +24,7 @@ export function withKeyLimit<T extends Stamped>(command: T): T {
 
 /** The limit that a command sets, for itself and for all later ones. */
 export function keyLimitOf({ format, terms }: Stamped): number | undefined {
-  const maxBytes = format === KEY_BYTES_FORMAT ? terms?.key?.maxBytes : undefined;
+  const maxBytes = hasKeyBytes(format) ? terms?.key?.maxBytes : undefined;
   return isCount(maxBytes) && maxBytes > 0 ? maxBytes : undefined;
 }
 
