@@ -1,5 +1,6 @@
 import {
   from,
+  type InteropObservable,
   isObservable,
   lastValueFrom,
   Observable,
@@ -7,8 +8,15 @@ import {
   type Subscribable,
   type Subscription,
   takeUntil,
+  tap,
 } from "rxjs";
 import { aborted } from "../../events/operators.js";
+
+/** What the subscribers of a job get if its promise resolves with `T`. */
+export type AsyncJobValue<T> = T extends
+  Observable<infer V> | InteropObservable<infer V> | Generator<infer V> | AsyncGenerator<infer V>
+  ? V
+  : T;
 
 /** What a job has returned. The job may be plain JavaScript, so it can be anything. */
 export type JobResult<T> =
@@ -49,7 +57,7 @@ export function classify<T>(result: unknown): JobResult<T> {
  * alone would miss some, because each library chooses its key when it is loaded: `Symbol.observable` if some package
  * has defined that by then, and otherwise "@@observable".
  */
-export function observableOf<T>(value: unknown): Observable<T> | null {
+function observableOf<T>(value: unknown): Observable<T> | null {
   if (value === undefined || value === null) return null;
   if (value instanceof Observable) return value as Observable<T>;
   const members = value as Readonly<Record<PropertyKey, unknown>>;
@@ -57,6 +65,22 @@ export function observableOf<T>(value: unknown): Observable<T> | null {
   const interop = [members[key], members["@@observable"]].find((each) => typeof each === "function");
   if (interop === undefined && !isObservable(value)) return null;
   return new Observable((subscriber) => ((interop?.call(value) ?? value) as Subscribable<T>).subscribe(subscriber));
+}
+
+/** An Observable or a generator. Unlike other iterables, such as the body of a response, it works only when it is read. */
+export function isLazyWork(value: unknown): boolean {
+  if (observableOf(value) !== null) return true;
+  return typeof value === "object" && /(Generator|Iterator Helper)]$/.test(Object.prototype.toString.call(value));
+}
+
+/**
+ * Runs a value that passes `isLazyWork` to its end, and passes its values to `next`.
+ * @throws its error, or the signal's reason.
+ */
+export function runLazyWork(work: unknown, signal: AbortSignal, next: (value: unknown) => void): Promise<void> {
+  const values = observableOf(work);
+  if (values === null) return iterate(work as Iterable<unknown> | AsyncIterable<unknown>, signal, next);
+  return completion(values.pipe(tap(next)), signal);
 }
 
 /**

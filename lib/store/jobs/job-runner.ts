@@ -18,7 +18,7 @@ import {
 import { type AsyncContext, bindContext, currentContext } from "../../base/async-context.js";
 import { bindSubscriber, inSubscriberContext, subscribeIn } from "../../base/context-operators.js";
 import { JobError } from "../../base/errors.js";
-import { classify, completion, iterate, observableOf, teardownOf } from "./job-result.js";
+import { classify, isLazyWork, iterate, runLazyWork, teardownOf } from "./job-result.js";
 import type { JobReporting, JobSettings } from "./job-settings.js";
 import { isAbort, RunReport } from "./run-report.js";
 
@@ -195,12 +195,14 @@ export class JobRunner<T, G extends { readonly fencingToken: number }> implement
       if (result.kind === "nothing") return abort.add(() => run.end()); // the job just watches its signal
       if (result.kind === "unknown") return this.refuseResult(subscriber, run);
       const finish = (value: T): void => {
-        const values = observableOf(value);
-        const teardown = values === null ? teardownOf(value) : null;
-        if (teardown !== null) endOnAbort(teardown);
-        // A subscriber gets the Observable as a value, and may run it itself. Then the work must not run twice.
-        else if (values === null || this.wasSubscribed) succeed();
-        else this.runAsync(owner, completion(values, controller.signal), succeed, retry);
+        if (isLazyWork(value)) {
+          // The work may emit at once, and a subscriber may react with `stop`. By then it must count as `running`.
+          const work = Promise.resolve().then(() => runLazyWork(value, controller.signal, (each) => emit(each as T)));
+          return this.runAsync(owner, work, succeed, retry);
+        }
+        const teardown = teardownOf(value);
+        if (teardown === null) succeed();
+        else endOnAbort(teardown);
         emit(value);
       };
       if (result.kind === "promise") return this.runAsync(owner, result.promise, finish, retry);

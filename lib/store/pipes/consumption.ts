@@ -1,5 +1,5 @@
 import { JobError } from "../../base/errors.js";
-import { classify, completion, isSubscription, observableOf } from "../jobs/job-result.js";
+import { classify, completion, isLazyWork, isSubscription } from "../jobs/job-result.js";
 
 const MAX_DEPTH = 4;
 
@@ -27,12 +27,6 @@ async function whenIterated(parts: Iterable<unknown> | AsyncIterable<unknown>, s
     await whenAllConsumed([part], signal);
     signal.throwIfAborted();
   }
-}
-
-/** An Observable or a generator. Unlike other iterables, such as the body of a response, it works only when it is read. */
-function isLazyWork(value: unknown): boolean {
-  if (observableOf(value) !== null) return true;
-  return typeof value === "object" && /(Generator|Iterator Helper)]$/.test(Object.prototype.toString.call(value));
 }
 
 /** The next attempt must not overlap with this one, so an error waits for the other parts. */

@@ -1,5 +1,17 @@
 import { PassThrough } from "node:stream";
-import { config, defer, NEVER, of, Subject, Subscription, switchAll, throwError } from "rxjs";
+import {
+  concat,
+  config,
+  defer,
+  finalize,
+  merge,
+  NEVER,
+  type Observable,
+  of,
+  Subject,
+  Subscription,
+  throwError,
+} from "rxjs";
 import { type JobContext, JobError, onSchedule, whileLeader } from "../../../lib/index.js";
 import { body, deposedIn, electedIn } from "../../support/events.js";
 import { FakeNode } from "../../support/fake-node.js";
@@ -125,14 +137,69 @@ describe("what the job of whileLeader returns", () => {
     expect([trace, stopped.state]).toEqual([[], "resolved"]);
   });
 
-  test("an async job's Observable runs once if a subscriber runs it, or comes late", async () => {
-    const work = (name: string) => () => Promise.resolve(defer(() => (trace.push(name), NEVER)));
-    recorded(whileLeader(node, work("early")).pipe(switchAll()));
-    const job = whileLeader(node, work("late"));
+  test("an async job's Observable runs once, and early and late subscribers get its values", async () => {
+    const values = new Subject<number>();
+    const work = () =>
+      Promise.resolve(defer(() => (trace.push("start"), values)).pipe(finalize(() => trace.push("end"))));
+    const job = whileLeader(node, work);
+    const early = [recorded(job), recorded(job)];
     await elect(1);
-    recorded(job.pipe(switchAll()));
+    values.next(1);
+    const late = recorded(job);
     await elect(2);
-    expect(trace.toSorted()).toEqual(["early", "early", "late", "late"]);
+    values.next(2);
+    await job.stop();
+    expect(trace).toEqual(["start", "end", "start", "end"]);
+    expect([...early, late].map(({ notes }) => notes)).toEqual([
+      [1, 2, "complete"],
+      [1, 2, "complete"],
+      [2, "complete"],
+    ]);
+  });
+
+  test("the error of an async job's Observable goes to onError, and its subscriber stays", async () => {
+    const { notes } = recorded(
+      start(() =>
+        Promise.resolve(
+          concat(
+            of(1),
+            throwError(() => new Error("no")),
+          ),
+        ),
+      ),
+    );
+    await elect(1);
+    await clock.advance(1_000);
+    expect([notes, trace]).toEqual([
+      [1, 1],
+      ["Error: no", "Error: no"],
+    ]);
+  });
+
+  test.each([false, true])(
+    "an async job's generator runs, and the next run waits for it (subscriber: %s)",
+    async (subscribes) => {
+      const job = start((context) => Promise.resolve(ticks(context)));
+      const notes = subscribes ? recorded(job).notes : [];
+      await elect(1);
+      await clock.advance(100);
+      await elect(2);
+      expect(trace).toEqual(["start 1"]);
+      await clock.advance(200);
+      expect([trace, notes]).toEqual([["start 1", "end 1", "start 2"], subscribes ? [1, 2] : []]);
+    },
+  );
+
+  test("the values of an async job have the type of what its Observable or generator emits", async () => {
+    const jobs: Observable<number>[] = [
+      whileLeader(node, () => Promise.resolve(of(1))),
+      whileLeader(node, () => Promise.resolve(2)),
+      whileLeader(node, (context) => Promise.resolve(ticks(context))),
+    ];
+    const { notes } = recorded(merge(...jobs));
+    await elect(1);
+    await clock.advance(100);
+    expect(notes.toSorted()).toEqual([1, 1, 2]);
   });
 
   test("a Subject is a stream, although it has unsubscribe", async () => {

@@ -36,14 +36,14 @@ const NO_WORK: Row = { ...IGNORED, job: ["badResult stop", "stop"], subscribedJo
 const DIRECT_TEARDOWN: Row = { ...IGNORED, job: ["stop end", "stop"], subscribedJob: ["stop end", "it stop"] };
 const OBSERVABLE: Row = {
   job: ["stop", "work stop end"],
-  subscribedJob: ["work 1 stop end", "it stop"],
+  subscribedJob: ["work 1 stop end", "work 1 stop end"],
   schedule: ["work stop end", "work stop end"],
   pipe: ["work stop end", "work stop end"],
 };
 const GENERATOR: Row = {
-  job: ["work stop", "stop"],
-  subscribedJob: ["work 1 stop", "it stop"],
-  schedule: ["work stop", "stop"],
+  job: ["work stop", "work stop"],
+  subscribedJob: ["work 1 stop", "work 1 stop"],
+  schedule: ["work stop", "work stop"],
   pipe: ["work delivered stop", "work delivered stop"],
 };
 
@@ -98,7 +98,12 @@ const TABLE: readonly (readonly [kind: string, make: (note: Note) => unknown, Ro
   [
     "a readable stream",
     (note) => Readable.from(steps(note)),
-    { ...GENERATOR, pipe: ["work delivered stop", "delivered stop"] },
+    {
+      job: ["work stop", "stop"],
+      subscribedJob: ["work 1 stop", "it stop"],
+      schedule: ["work stop", "stop"],
+      pipe: ["work delivered stop", "delivered stop"],
+    },
   ],
 ];
 
