@@ -59,7 +59,7 @@ export class SessionExpiredError extends RaftError {
  * - `unrecorded`: the node could not record in the log that a slot has finished, so the slot may run again.
  * - `clock`: a clock is or was wrong. The log records a slot as finished, but by this node's clock that slot is still
  *   more than a minute in the future. The schedule waits until the clock reaches the following slot.
- * - `doubtful`: the schedule runs as written, but its time zone is ambiguous, or it has no time in the future.
+ * - `doubtful`: the expression of the schedule has no time in the future.
  */
 export class JobError extends RaftError {
   override readonly name = "JobError";

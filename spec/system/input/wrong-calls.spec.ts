@@ -1,4 +1,5 @@
 import {
+  ConfigError,
   describeEvent,
   type JobError,
   MemoryNetwork,
@@ -84,17 +85,28 @@ describe("a schedule", () => {
     return reports;
   }
 
-  it.each([
-    ["0 9 * * *", "BST", 'time zone "BST" for Asia/Dhaka (now GMT+6)'],
-    ["0 9 * * *", "est", "(now GMT-5)"],
-    ["0 0 3 * * * 2020", "UTC", "has no time in the future"],
-  ])("%j in %s is reported as doubtful", async (expression, timeZone, text) => {
-    const reports = await reportsOf(expression, timeZone);
-    expect(reports).toEqual([expect.stringContaining(text)]);
-    expect(reports[0]).toMatch(/^doubtful: the schedule "x"/);
+  it("without a time in the future is reported as doubtful", async () => {
+    expect(await reportsOf("0 0 3 * * * 2020", "UTC")).toEqual([
+      expect.stringMatching(/^doubtful: the schedule "x" has no time in the future/),
+    ]);
   });
 
-  it.each(["UTC", "CET", "Europe/London"])("in %s is not", async (timeZone) => {
-    expect(await reportsOf("0 0 3 * * * 2999", timeZone)).toEqual([]);
+  it.each([
+    ["BST", /"Europe\/London".*ambiguous.*"Asia\/Dhaka"/],
+    ["est", /"America\/New_York".*ambiguous/],
+    ["IST", /"Asia\/Kolkata" or "Europe\/Dublin"/],
+    ["PLT", /such as "Asia\/Karachi"/],
+  ])("in %s is refused, and takes each name that the error suggests", async (timeZone, text) => {
+    const error = (await reportsOf("0 9 * * *", timeZone).catch((thrown: unknown) => thrown)) as ConfigError;
+    expect(error).toBeInstanceOf(ConfigError);
+    expect(error.message).toMatch(text);
+    for (const [name] of error.message.matchAll(/\w+\/[\w/]+/g)) expect(await reportsOf("0 9 * * *", name)).toEqual([]);
   });
+
+  it.each(["UTC", "utc", "CET", "EAT", "GB", "EST5EDT", "+05:30", "Europe/London"])(
+    "in %s is accepted",
+    async (timeZone) => {
+      expect(await reportsOf("0 0 3 * * * 2999", timeZone)).toEqual([]);
+    },
+  );
 });
