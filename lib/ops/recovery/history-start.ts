@@ -13,6 +13,21 @@ const MAX_START_INDEX = 8.3e15;
 const MAX_KNOWN: LogId = { index: 9e15, term: 2 ** 47 };
 /** `isOfLaterHistory` tells two histories apart only if 100 ms lie between them. */
 const MIN_GAP_MS = 110;
+/** The clocks of healthy machines differ by less. */
+const MAX_CLOCK_DIFFERENCE_MS = 60_000;
+
+/**
+ * A history that began with a slow clock could have lower fencing tokens than an earlier restore of the same backup.
+ * @throws {StorageError} if the clock is more than a minute before `takenAt`.
+ */
+export function refuseClockBefore(takenAt: string): void {
+  const [now, taken] = [new Date(Date.now()), new Date(takenAt)];
+  if (taken.getTime() - now.getTime() > MAX_CLOCK_DIFFERENCE_MS)
+    throw new StorageError(
+      "restore",
+      `the clock says ${now.toISOString()}, but the backup was taken at ${taken.toISOString()}, and a restore with a slow clock can lower the fencing tokens; set the clock, and try again. If this clock is right, wait until that time, or use another backup`,
+    );
+}
 
 /** Like `historyStart`, with the present time. If the history of `known` has only just begun, it waits a moment. */
 export async function nextHistoryStart(known: LogId): Promise<LogId> {

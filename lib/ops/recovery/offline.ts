@@ -33,7 +33,7 @@ import { lastConfigurationOf } from "../../node/storage/log-summary.js";
 import { userPath } from "../../node/storage/user-path.js";
 import { TTL_MS } from "../../store/coordination/claim.js";
 import { openBackup } from "./backup.js";
-import { nextHistoryStart } from "./history-start.js";
+import { nextHistoryStart, refuseClockBefore } from "./history-start.js";
 import { longestTtlInLog, longestTtlOf, planLockWait } from "./lock-wait.js";
 import { claimsInSnapshot } from "./snapshot-claims.js";
 
@@ -269,7 +269,8 @@ export interface RestoreOptions extends NewHistoryOptions {
  * After a restore, the agreed version `machine` shows 0 until all members have joined,
  * but actions of any version that the cluster had already used work at once.
  *
- * @throws {StorageError} if the backup is damaged, or the directory has data or is in use.
+ * @throws {StorageError} if the backup is damaged, the directory has data or is in use, or the clock is more than a minute
+ * before the time at which the backup was taken.
  * @throws {ConfigError} if an option is wrong.
  */
 export async function restoreBackup(file: string, options: RestoreOptions): Promise<boolean> {
@@ -287,6 +288,7 @@ export async function restoreBackup(file: string, options: RestoreOptions): Prom
   const owner = await readIdentity(join(dataDir, IDENTITY_FILE));
   if (owner !== null) await withStorage(dataDir, owner, async (_, state) => requireEmpty(dataDir, state));
   const { info, agreedFormat, clusterId: savedId, ancestry, state: chunks } = await openBackup(file);
+  refuseClockBefore(info.takenAt);
   const versions = { machine: 0, format: Math.min(FORMAT, agreedFormat) };
   const locks = planLockWait(lockWaitMs, longestTtlOf(await claimsInSnapshot(chunks())));
   const { last, takenAt } = info;

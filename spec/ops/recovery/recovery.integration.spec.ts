@@ -181,11 +181,26 @@ describe("recovery", () => {
     const terms: number[] = [];
     for (const minute of [0, 1]) {
       removeData();
-      const now = jest.spyOn(Date, "now").mockReturnValue(Date.UTC(2027, 0, 1, 0, minute));
+      const now = jest.spyOn(Date, "now").mockReturnValue(Date.UTC(2100, 0, 1, 0, minute));
       await restoreBackup(backup, ALONE).finally(() => now.mockRestore());
       terms.push((await stateOf(dataDir)).hardState.term);
     }
-    expect(terms).toEqual([220_924_800_000, 220_924_860_000]);
+    expect(terms).toEqual([2_524_608_000_000, 2_524_608_060_000]);
+  });
+
+  it("refuses a clock that is over a minute before the backup, before it asks or writes", async () => {
+    const { takenAt } = await checkBackup(backup);
+    const confirm = jest.fn(() => true);
+    const restoreEarly = (ms: number): Promise<boolean> => {
+      const now = jest.spyOn(Date, "now").mockReturnValue(Date.parse(takenAt) - ms);
+      return restoreBackup(backup, { ...ALONE, confirm }).finally(() => now.mockRestore());
+    };
+    removeData();
+    const refused = restoreEarly(60_001);
+    await expect(refused).rejects.toThrow(StorageError);
+    await expect(refused).rejects.toThrow(`the backup was taken at ${takenAt}`);
+    expect([confirm.mock.calls.length, existsSync(dataDir)]).toEqual([0, false]);
+    expect(await restoreEarly(60_000)).toBe(true);
   });
 
   it("notices damaged addresses", async () => {
