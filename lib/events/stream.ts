@@ -85,6 +85,10 @@ export class EventStream<F extends Fold = MetricsFold> {
   /** `NodeStopped`, while it waits for the calls that the stop ends. */
   private heldBack: Turn["events"] = [];
   private hasEnded = false;
+  /** The calls of `opening` that have not succeeded. While there is one, the reporter is not told of the end. */
+  private openings = 0;
+  /** The reporter, if the end has been kept from it. */
+  private untold: Observer<RaftEvent> | null = null;
 
   constructor(
     fold: F,
@@ -109,12 +113,23 @@ export class EventStream<F extends Fold = MetricsFold> {
     this.events = guarded(this.listenTo(events, pace), this.failures);
 
     const observer = observerOf(reporter);
-    if (observer !== null) withoutContext(() => this.events.subscribe(observer));
+    if (observer !== null) this.subscribeReporter(observer);
   }
 
   /** False before `NodeStarted`, and after the end. */
   get isOpen(): boolean {
     return this.fold.current.runningState === "running" && !this.hasEnded;
+  }
+
+  /**
+   * Runs a call that opens the node or the store. If it fails, the reporter never gets the end of the events, so that the
+   * next attempt can use the same Subject. The caller has the error.
+   */
+  async opening(open: () => Promise<void>): Promise<void> {
+    this.openings += 1;
+    await open();
+    this.openings -= 1;
+    if (this.openings === 0 && this.untold !== null) this.subscribeReporter(this.untold); // it gets the end at once
   }
 
   publish(turn: Turn): void {
@@ -151,6 +166,17 @@ export class EventStream<F extends Fold = MetricsFold> {
     endWith(fault, this.ended);
     if (calls.pending === 0) withoutContext(finish);
     else withoutContext(() => void calls.whenDrained().then(finish));
+  }
+
+  private subscribeReporter(reporter: Observer<RaftEvent>): void {
+    const end = (tell: () => void): void => (this.openings === 0 ? tell() : void (this.untold = reporter));
+    withoutContext(() =>
+      this.events.subscribe({
+        next: reporter.next,
+        error: (fault: unknown) => end(() => reporter.error(fault)),
+        complete: () => end(() => reporter.complete()),
+      }),
+    );
   }
 
   /**

@@ -7,7 +7,7 @@ import { ConfigError, type ConfigProblem } from "../base/errors.js";
 import { misspeltOptions, nearestName } from "../base/nearest-name.js";
 import { isRecord } from "../core/is-record.js";
 import { NODE_OPTIONS, type NodeOptions, resolveOptions } from "../node/engine/options.js";
-import { isReporter } from "../events/reporter.js";
+import { reporterProblems } from "../events/reporter.js";
 import type { OpenNodeOptions, OpenReplicatedOptions } from "./open.js";
 import { migrationProblems } from "../store/reducer/migrations.js";
 import { queryProblems } from "../store/queries/runner.js";
@@ -158,11 +158,7 @@ function typeProblems(options: Unchecked, prefix = ""): ConfigProblem[] {
     if (value !== undefined && missing.length > 0)
       problems.push({ option: prefix + name, value, allowed: `an object that has ${missing.join("(), ")}()` });
   }
-  const { reporter } = options;
-  if (reporter !== undefined && !isReporter(reporter)) {
-    const allowed = "a Subject or another Observer, a function, or an object that has report()";
-    problems.push({ option: `${prefix}reporter`, value: reporter, allowed });
-  }
+  problems.push(...reporterProblems(options["reporter"], `${prefix}reporter`));
   for (const name of CALLBACKS) {
     const value = options[name];
     if (value !== undefined && typeof value !== "function")

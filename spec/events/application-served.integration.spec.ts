@@ -60,7 +60,7 @@ long(test)("the key-value service tells a watch of a holder that dies, and count
 });
 
 describe("storeHandler and connect", () => {
-  test("a refused client is counted, and its reporter completes", async () => {
+  test("a refused client is counted, and its reporter stays open for the next attempt", async () => {
     await using served = await ServedList.open();
     const { url } = await served.serve();
     const complete = jest.fn();
@@ -69,6 +69,8 @@ describe("storeHandler and connect", () => {
     });
     // A client that every member has refused asks once more.
     await waitFor(served.member, ({ application }) => application?.requestsDenied.unauthorized === 2);
+    expect(complete).toHaveBeenCalledTimes(0);
+    await (await served.connect(url, { reporter: { complete } })).stop();
     expect(complete).toHaveBeenCalledTimes(1);
   });
 
@@ -82,6 +84,8 @@ describe("storeHandler and connect", () => {
   });
 
   test("a reporter must be able to take events", async () => {
-    await expect(connect("http://127.0.0.1:1", { reporter: "log" as never })).rejects.toThrow(/reporter.*an Observer/s);
+    await expect(connect("http://127.0.0.1:1", { reporter: "log" as never })).rejects.toThrow(
+      /reporter.*another Observer/s,
+    );
   });
 });

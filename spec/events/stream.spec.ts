@@ -155,6 +155,17 @@ describe("the reporter", () => {
     ]);
   });
 
+  test("gets an end that came during an opening, once that opening has succeeded", async () => {
+    const reporter = new Subject<RaftEvent>();
+    const { notes } = recorded(reporter, typeOf);
+    const { stream } = streamWith(reporter);
+    const opening = stream.opening(() => Promise.resolve());
+    stream.fail(new Error("disk"));
+    expect(notes).toEqual(["FatalErrorRaised", "NodeStopped"]);
+    await opening;
+    expect(notes).toEqual(["FatalErrorRaised", "NodeStopped", "error: disk"]);
+  });
+
   test.each<[string, (note: (event: RaftEvent) => void) => Reporter]>([
     ["a function", (note) => note],
     ["an Observer with only `next`", (next) => ({ next })],

@@ -1,4 +1,3 @@
-import { Subject } from "rxjs";
 import { Random } from "../../lib/core/random.js";
 import { Warnings } from "../../lib/events/warnings.js";
 import { createRaftNode, MemoryNetwork, MemoryStorage, type RaftEvent, replicatedMachine } from "../../lib/index.js";
@@ -55,13 +54,12 @@ test("each warning is printed once, wherever in the life of its node it is raise
 });
 
 test("a node whose start fails has printed its warnings once", async () => {
-  using warnings = catchWarnings(/RXRAFT_REPORTER_ENDED/);
-  const reporter = new Subject<RaftEvent>();
-  reporter.complete();
+  using warnings = catchWarnings(/RXRAFT_LITERAL_PATH/);
   const storage = Object.assign(new MemoryStorage(), { open: () => Promise.reject(new Error("no disk")) });
   const stateMachine = replicatedMachine((sum: number, by: number) => sum + by, 0);
   const transport = new MemoryNetwork().transport();
-  const node = createRaftNode({ id: "a", peers: { a: "a" }, storage, transport, stateMachine, reporter });
+  const node = createRaftNode({ id: "a", peers: { a: "a" }, storage, transport, stateMachine });
+  node.internals.warn("RXRAFT_LITERAL_PATH", "an odd path");
   await expect(node.start()).rejects.toThrow("no disk");
   expect(warnings).toHaveLength(1);
 });

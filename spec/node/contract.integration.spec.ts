@@ -12,6 +12,7 @@ import {
   ConfigError,
   FatalError,
   initialMetrics,
+  ofType,
   type OpenNodeOptions,
   openRaftNode,
   openReplicated,
@@ -473,16 +474,17 @@ describe.each([true, false])("a node with isolate: %s", (isolate) => {
       expect([(await events).at(0)?.seq, (await events).at(-1)?.type]).toEqual([1, "NodeStopped"]);
     });
 
-    it("errors a Subject that is its reporter, also if it fails to start", async () => {
+    it("leaves a Subject that is its reporter open if it fails to start, for the next attempt", async () => {
       const reporter = new Subject<RaftEvent>();
-      const end = errorOf(lastValueFrom(reporter));
+      const ends = lastValueFrom(reporter.pipe(ofType("FatalErrorRaised", "NodeStarted"), toArray()));
       const stateMachine = new ListMachine();
       const cause = new Error("can't reset");
       stateMachine.reset = () => {
         throw cause;
       };
       await expect(open({ reporter, stateMachine })).rejects.toBe(cause);
-      expect(await end).toMatchObject({ name: "FatalError", cause });
+      await (await open({ reporter })).stop();
+      expect((await ends).map(({ type }) => type).slice(-2)).toEqual(["FatalErrorRaised", "NodeStarted"]);
     });
 
     it("publishes an event about a reporter that throws, and goes on reporting to it", async () => {

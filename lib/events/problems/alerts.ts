@@ -15,7 +15,7 @@ import {
 } from "rxjs";
 import { MAX_TIMER_MS } from "../../base/call.js";
 import { checked, flag, rule, whole } from "../../base/check.js";
-import { printWarning } from "../../base/warning.js";
+import { ConfigError } from "../../base/errors.js";
 import type { Problem } from "../../core/problem.js";
 import { AlertGroups, type GroupedAlert } from "./alert-groups.js";
 import { Episodes } from "./episodes.js";
@@ -54,7 +54,8 @@ export interface AlertSource {
  * Turns metrics into alerts. Each problem fires once when it has lasted, and is resolved once when it has stayed away. So
  * a restart is quiet, and a crash loop is not. Problems are told apart by `code` and `subject`.
  *
- * The problems of a member are not resolved while it is down. The alerts complete and fail with the metrics.
+ * The problems of a member are not resolved while it is down. The alerts complete and fail with the metrics. They fail
+ * with a `ConfigError` if they get events, or metrics that list no problems, such as those of a client.
  *
  * @throws {ConfigError} if an option is wrong.
  * @example
@@ -89,7 +90,7 @@ export function toAlerts(options: AlertOptions = {}): OperatorFunction<AlertSour
       const delay = () =>
         episodes.nextMs === Infinity ? EMPTY : timer(Math.min(episodes.nextMs, MAX_TIMER_MS), scheduler);
       return metrics.pipe(
-        tap(warnOfEvents()),
+        tap(requireMetrics),
         distinctUntilChanged((a, b) => a.problems === b.problems && isComplete(a) === isComplete(b)),
         endWith(null),
         switchMap((each) => (each === null ? EMPTY : defer(() => of(alertsOf(each))).pipe(repeat({ delay })))),
@@ -103,16 +104,12 @@ function isScheduler(value: unknown): boolean {
   return ["now", "schedule"].every((name) => name in Object(value)) && !("wallTime" in Object(value));
 }
 
-function warnOfEvents(): (source: AlertSource) => void {
-  let hasWarned = false;
-  return (source) => {
-    if (hasWarned || !("type" in source && "nodeId" in source)) return;
-    hasWarned = true;
-    printWarning(
-      "RXRAFT_ALERTS_NEED_METRICS",
-      "toAlerts got an event; pass it `metrics`, as in node.metrics.pipe(toAlerts())",
-    );
-  };
+/** Events, `serverMetrics` and the metrics of a client have no list of all problems, so they would never alert. */
+function requireMetrics(source: AlertSource): void {
+  if (!("nodeId" in source) || ("problems" in source && !("type" in source))) return;
+  const allowed =
+    "the `metrics` of a member or of watchCluster, because only they list the problems; write node.metrics.pipe(toAlerts())";
+  throw new ConfigError([{ option: "the input of toAlerts", value: "type" in source ? "events" : source, allowed }]);
 }
 
 function isComplete({ problems, runningState = "running", members }: AlertSource): boolean {

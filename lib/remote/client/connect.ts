@@ -3,7 +3,7 @@ import { anything, checked, flag, positive, rule, whole } from "../../base/check
 import type { ConfigProblem } from "../../base/errors.js";
 import { isName, MAX_NAME } from "../../store/coordination/fields.js";
 import { newSecret, secureRandom } from "../../store/coordination/clock-and-random.js";
-import type { Reporter } from "../../events/reporter.js";
+import { type Reporter, reporterProblems } from "../../events/reporter.js";
 import { callerOf } from "../member/protocol.js";
 import type { RemoteStore, Store } from "../../store/interface.js";
 import type { UnknownQueries } from "../../store/queries/interface.js";
@@ -71,7 +71,7 @@ export async function connect(
   const problems: ConfigProblem[] = [];
   const bases = basesOf(urls, problems);
   const { token, headers, timeoutMs, signal, presence } = options ?? {}; // `checked` refuses null
-  problems.push(...credentialProblems({ token, headers }));
+  problems.push(...credentialProblems({ token, headers }), ...reporterProblems(options?.reporter));
   const rules = {
     token: anything(undefined),
     headers: anything(undefined),

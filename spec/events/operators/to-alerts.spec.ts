@@ -1,4 +1,4 @@
-import { BehaviorSubject, firstValueFrom, from, map, type Observable, of } from "rxjs";
+import { BehaviorSubject, firstValueFrom, from, map, type Observable, of, toArray } from "rxjs";
 import {
   type Alert,
   type AlertOptions,
@@ -10,7 +10,6 @@ import {
 import { problemOf } from "../../../lib/events/problems/rules.js";
 import { body, stampedAll } from "../../support/events.js";
 import { marbles } from "../../support/marbles.js";
-import { catchWarnings } from "../../support/warnings.js";
 
 const down = problemOf("memberUnreachable", "a", { member: "c" });
 const disk = problemOf("diskLow", "c");
@@ -145,14 +144,19 @@ test("both of two simultaneous alerts arrive if the subscriber makes the metrics
   ]);
 });
 
-test("events in place of metrics cause one warning that says what to pass", () => {
-  using warnings = catchWarnings(/RXRAFT_ALERTS_NEED_METRICS/);
-  of(initialMetrics(), METRICS.n).pipe(toAlerts()).subscribe();
-  expect(warnings).toHaveLength(0);
-  from(stampedAll([body("NodeStarted"), body("NodeFit")]) as never[])
-    .pipe(toAlerts())
-    .subscribe();
-  expect([...warnings]).toEqual([expect.stringContaining("node.metrics.pipe(toAlerts())")]);
+test.each<[string, readonly unknown[]]>([
+  ["events", stampedAll([body("NodeStarted")])],
+  ["an event that has problems", stampedAll([body("ProblemsReported", { problems: [disk] })])],
+  ["metrics that list no problems", [{ nodeId: "a", runningState: "running" }]],
+])("%s in place of a member's metrics: the alerts fail, and the error says what to pass", async (_, values) => {
+  const alerts = firstValueFrom(from(values as never[]).pipe(toAlerts()));
+  await expect(alerts).rejects.toThrow(ConfigError);
+  await expect(alerts).rejects.toThrow("node.metrics.pipe(toAlerts())");
+});
+
+test("the first metrics of a member and of a watch are accepted", async () => {
+  const alerts = of(initialMetrics(), { members: {} }, METRICS.n).pipe(toAlerts(), toArray());
+  expect(await firstValueFrom(alerts)).toEqual([]);
 });
 
 test("a member's alert says why it can't reach another, without a password", async () => {
