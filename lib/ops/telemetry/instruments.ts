@@ -336,6 +336,20 @@ export function recordDurations(
   });
 }
 
+/** A node that writes the series of one set of labels. */
+export interface SeriesOwner {
+  readonly node: ReadNode;
+  /** What `recordDurations` has returned. It closes when the events end. */
+  readonly recording: Subscription;
+}
+
+/** False once the node has stopped or failed. Another node may then take its series over. */
+export function isLive({ node, recording }: SeriesOwner): boolean {
+  const metrics = node.metrics.value;
+  if (!isOfNode(metrics)) return !recording.closed;
+  return metrics.runningState === "initial" || metrics.runningState === "running";
+}
+
 /** The instrument's name by the conventions of Prometheus. */
 export function prometheusName({ name, unit, type }: Instrument): string {
   const suffix = { s: "_seconds", By: "_bytes" }[unit] ?? "";

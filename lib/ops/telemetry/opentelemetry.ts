@@ -7,6 +7,8 @@ import {
   type Attributes,
   type BatchObservableCallback,
   type Context,
+  createNoopMeter,
+  type Meter,
   type MeterProvider,
   metrics,
   ROOT_CONTEXT,
@@ -28,6 +30,7 @@ import type { RaftMetrics } from "../../events/metrics.js";
 import type { RaftNode } from "../../node/raft-node.js";
 import {
   BUCKET_SECONDS,
+  isLive,
   labelsOf,
   type Measured,
   type MeasuredNode,
@@ -37,6 +40,7 @@ import {
   type ReadNode,
   recordDurations,
   samplesOf,
+  type SeriesOwner,
 } from "./instruments.js";
 
 export type { MeasuredNode, ReadNode };
@@ -50,11 +54,13 @@ export interface RecordMetricsOptions {
 
 /**
  * Reports a node's metrics, with the attribute `rxraft.node.id`. Gauges and counters are read at each collection.
- * Histograms start recording with this call. A stopped or failed node reports `rxraft.running` as 0. A remote store
- * reports its calls, its connection, its own locks and its jobs, with its name as `rxraft.node.id`.
+ * Histograms start recording with this call. A stopped or failed node reports `rxraft.running` as 0 until you
+ * unsubscribe, or record a new node with the same id and attributes. A remote store reports its calls, its connection,
+ * its own locks and its jobs, with its name as `rxraft.node.id`.
  *
  * @returns a subscription that ends the reports when you unsubscribe.
- * @throws {ConfigError} if an option is unknown.
+ * @throws {ConfigError} if an option is unknown, or if the provider already has a live node with the same id and
+ * attributes.
  */
 export function recordMetrics(source: Measured, options: RecordMetricsOptions = {}): Subscription {
   const node = measuredNode(source);
@@ -63,6 +69,41 @@ export function recordMetrics(source: Measured, options: RecordMetricsOptions = 
   refuseWithout("getMeter", "meterProvider", provider, "a MeterProvider of OpenTelemetry");
   const meter = provider.getMeter("rxraft");
   const attributes = { ...options.attributes, "rxraft.node.id": node.id };
+  const owners = ownersIn(meter);
+  const key = JSON.stringify(Object.entries(attributes).sort(([a], [b]) => (a < b ? -1 : 1)));
+  const other = owners.get(key);
+  if (other !== undefined && isLive(other)) {
+    const allowed =
+      "a node that the meter provider doesn't have yet, because two would mix their counts; unsubscribe first, give other `attributes`, or connect each client with a `name` of its own";
+    throw new ConfigError([{ option: "node", value: node.id, allowed }]);
+  }
+  other?.subscription.unsubscribe();
+
+  const subscription = observeReadings(meter, node, attributes);
+  const recording = recordDurations(node, ({ name, unit, help }) => {
+    const advice = { explicitBucketBoundaries: [...BUCKET_SECONDS] };
+    const histogram = meter.createHistogram(`rxraft.${name}`, { description: help, unit, advice });
+    return (seconds) => histogram.record(seconds, attributes, ROOT_CONTEXT);
+  });
+  owners.set(key, { node, recording, subscription });
+  subscription.add(recording);
+  subscription.add(() => owners.delete(key));
+  return subscription;
+}
+
+/** The nodes of one meter, by their attributes. */
+type Owners = Map<string, SeriesOwner & { readonly subscription: Subscription }>;
+
+/** The meter itself stores its `Owners` under this key, so that all copies of this package find them. */
+const OWNERS = Symbol.for("rxraft.seriesOwners");
+
+function ownersIn(meter: Meter & { [OWNERS]?: Owners }): Owners {
+  if (meter === createNoopMeter()) return new Map(); // without an SDK, nothing is counted
+  return (meter[OWNERS] ??= new Map());
+}
+
+/** Reports the gauges and counters at each collection, until you unsubscribe. */
+function observeReadings(meter: Meter, node: ReadNode, attributes: Attributes): Subscription {
   const readings = new Map(
     READINGS.map((reading) => {
       const { type, name, unit, help } = reading;
@@ -76,24 +117,19 @@ export function recordMetrics(source: Measured, options: RecordMetricsOptions = 
     }),
   );
   let last: RaftMetrics | null = null;
-  const subscription = new Subscription(() => (last = node.metrics.value));
+  let hasEnded = false;
   // The first collection after the unsubscription ends the series, and is the last one.
   const collect: BatchObservableCallback = (result) => {
+    if (hasEnded) return; // a second reader collects at the same moment, and a new node may have the series by now
+    hasEnded = last !== null;
     const now = last ?? node.metrics.value;
     for (const [instrument, observe] of readings)
-      for (const [value, series] of observe(now, last !== null)) result.observe(instrument, value, series);
+      for (const [value, series] of observe(now, hasEnded)) result.observe(instrument, value, series);
     // The SDK is iterating over its callbacks, and would skip the next one if this one left at once.
-    if (last !== null) queueMicrotask(() => meter.removeBatchObservableCallback(collect, [...readings.keys()]));
+    if (hasEnded) queueMicrotask(() => meter.removeBatchObservableCallback(collect, [...readings.keys()]));
   };
   meter.addBatchObservableCallback(collect, [...readings.keys()]);
-  subscription.add(
-    recordDurations(node, ({ name, unit, help }) => {
-      const advice = { explicitBucketBoundaries: [...BUCKET_SECONDS] };
-      const histogram = meter.createHistogram(`rxraft.${name}`, { description: help, unit, advice });
-      return (seconds) => histogram.record(seconds, attributes, ROOT_CONTEXT);
-    }),
-  );
-  return subscription;
+  return new Subscription(() => (last = node.metrics.value));
 }
 
 /**

@@ -10,6 +10,7 @@ import { ConfigError, messageOf } from "../../base/errors.js";
 import {
   BUCKET_SECONDS,
   HISTOGRAMS,
+  isLive,
   type Measured,
   type MeasuredNode,
   measuredNode,
@@ -19,6 +20,7 @@ import {
   type Reading,
   READINGS,
   recordDurations,
+  type SeriesOwner,
 } from "./instruments.js";
 import { loadClients, type PrometheusClient } from "./prometheus-clients.js";
 
@@ -116,11 +118,8 @@ const OWN_LABELS = ["node_id", "code", "severity", "kind", "outcome", "peer", "p
  */
 const OWNER = Symbol.for("rxraft.sharedMetrics");
 
-interface Member {
-  readonly node: ReadNode;
+interface Member extends SeriesOwner {
   readonly labels: Record<string, string>;
-  /** Closes when the events end. */
-  readonly recording: Subscription;
 }
 
 /** The metric objects of one registry. All nodes share them, because a metric name can be registered only once. */
@@ -148,8 +147,7 @@ class SharedMetrics {
   add(node: ReadNode, labels: Record<string, string>): Subscription {
     const key = JSON.stringify(this.labelNames.map((name) => labels[name]));
     const other = this.members.get(key);
-    const state: string | undefined = other?.node.metrics.value.runningState; // a remote store has none
-    if (state === undefined ? other?.recording.closed === false : state === "initial" || state === "running")
+    if (other !== undefined && isLive(other))
       refuse("node", node.id, "a node that the registry doesn't have yet; unsubscribe first, or give other `labels`");
     const recording = recordDurations(node, (instrument) => {
       const histogram = this.metrics.get(prometheusName(instrument)) as Histogram<string>;
