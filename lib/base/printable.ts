@@ -20,6 +20,11 @@ export function printableLines(text: string): string {
   return text.replace(/[^\n\t]+/g, printable);
 }
 
+/** For a stack. Indents all lines but the first, so that none in a message can pass for an entry of the log. */
+export function printableStack(text: string): string {
+  return printableLines(text).replace(/\n(?! )/g, "\n  ");
+}
+
 /** Quotes an argument for a POSIX shell, unless all its characters are safe without quotes. */
 export function shellWord(argument: string): string {
   return /^[\w@%+=:,./-]+$/.test(argument) ? argument : `'${printable(argument).replaceAll("'", `'\\''`)}'`;

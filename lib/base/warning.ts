@@ -1,5 +1,6 @@
+import { builtinModule } from "./builtin-module.js";
 import { textOf } from "./common-errors.js";
-import { printable } from "./printable.js";
+import { printable, printableStack } from "./printable.js";
 
 export type WarningCode = `RXRAFT_${string}`;
 
@@ -18,7 +19,7 @@ export function warnOfFailure(warn: Warn, summary: string): (error: unknown) => 
   let isFirst = true;
   return (error) => {
     const details = (error instanceof Error ? error.stack : undefined) ?? textOf(error);
-    if (isFirst) warn("RXRAFT_BACKGROUND_FAILED", `${summary}: ${details}`.split("\n"), summary);
+    if (isFirst) warn("RXRAFT_BACKGROUND_FAILED", printableStack(`${summary}: ${details}`).split("\n"), summary);
     isFirst = false;
   };
 }
@@ -29,5 +30,13 @@ export function printWarning(code: WarningCode, text: WarningText): void {
   const message = [text].flat().map(printable).join("\n");
   if (process?.emitWarning !== undefined) process.emitWarning(message, { code });
   // eslint-disable-next-line no-console -- a browser has no process warnings
-  else console.warn(`[${code}] ${message}`);
+  else console.warn("[%s] %s", code, message);
+}
+
+/** Prints an error that nobody handles, with its stack, fields and causes. Both arguments may have users' text. */
+export function printError(title: string, error: unknown): void {
+  // The console of a browser obeys no escape codes in an object, and lets the developer unfold it.
+  const util = builtinModule("node:util") as { inspect(value: unknown): string } | undefined;
+  // eslint-disable-next-line no-console -- an error must not vanish, and throwing it would end the process
+  console.error("rxraft: %s:", printable(title), util ? printableStack(util.inspect(error)) : error);
 }

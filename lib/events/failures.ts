@@ -1,5 +1,6 @@
 import { config } from "rxjs";
 import { messageOf, RaftError } from "../base/errors.js";
+import { printError } from "../base/warning.js";
 import type { Term } from "../core/entry.js";
 import type { RaftEventBody } from "../core/events.js";
 
@@ -72,6 +73,5 @@ export class ListenerFailures {
 
 function reportUnhandled(error: unknown): void {
   if (config.onUnhandledError !== null) config.onUnhandledError(error);
-  // eslint-disable-next-line no-console -- the last place for an exception that nobody handles
-  else console.error("rxraft: a listener threw (only its first exception is printed):", error);
+  else printError("a listener threw (only its first exception is printed)", error);
 }

@@ -1,10 +1,14 @@
 import { PassThrough } from "node:stream";
+import { format } from "node:util";
+import * as fc from "fast-check";
 import { printable, printableLines, shellWord } from "../../lib/base/printable.js";
 import { createLog } from "../../lib/cli/serve-log.js";
 import { createTerminal } from "../../lib/cli/terminal.js";
 import { configurationOf, type NodeInfo } from "../../lib/core/configuration.js";
-import { describeEvent, ProposalIndeterminateError, type RaftEvent } from "../../lib/index.js";
+import { describeEvent, ProposalIndeterminateError, type RaftEvent, whileHolding } from "../../lib/index.js";
+import { openTestStores } from "../../lib/testing/index.js";
 import { ClientFixture } from "../support/client-fixture.js";
+import { seeded } from "../support/fuzz.js";
 import { HttpFixture } from "../support/http-fixture.js";
 
 const RAW = "\u001b[2J\u001b[31m\nz\u009b\u202e";
@@ -40,6 +44,62 @@ describe("users' text", () => {
   it("is escaped in the description of an event", () => {
     const event = { type: "PeerUnreachable", nodeId: "a", peer: "b", error: RAW } as RaftEvent;
     expect(describeEvent(event)).toContain(ESCAPED);
+  });
+});
+
+describe("users' text in an error that nobody handles", () => {
+  const open = () => openTestStores({ ids: ["a"], reducer: (sum: number, by: number) => sum + by, initial: 0 });
+  let cluster: Awaited<ReturnType<typeof open>>;
+  let print: jest.SpyInstance<void, unknown[]>;
+  beforeAll(async () => {
+    cluster = await open();
+    print = jest.spyOn(console, "error").mockReturnValue();
+  });
+  afterAll(() => (print.mockRestore(), cluster.close()));
+
+  async function printedByJob(name: string, error: unknown): Promise<string> {
+    print.mockClear();
+    const job = whileHolding(cluster.member("a"), name, jest.fn().mockRejectedValue(error) as () => Promise<void>);
+    await cluster.advance(200);
+    await job.stop();
+    return print.mock.calls.map((call) => format(...call)).join("\n");
+  }
+
+  it.each(["mail/10%discount", "%s", "%c%o", "100%%"])("leaves the job's name %s as it is", async (name) => {
+    const printed = await printedByJob(name, new Error("the login is refused"));
+    expect(printed).toContain(`rxraft: error in the job "${name}": Error: the login is refused\n    at `);
+  });
+
+  it("never commands a terminal or begins a line, wherever the error has it", async () => {
+    const text = fc.string({ unit: fc.constantFrom(..."\u001b\u009b\u202e\u2028\r\n\b%sd[a"), maxLength: 8 });
+    const places: ((text: string) => unknown)[] = [
+      (text) => text,
+      (text) => new Error(text),
+      (text) => new Error("outer", { cause: new Error("middle", { cause: new Error(text) }) }),
+      (text) => new AggregateError([new Error(text)]),
+      (text) => Object.assign(new Error(), { stack: text }),
+      (text) => Object.assign(new Error(), { fields: { [text]: text } }),
+    ];
+    await fc.assert(
+      fc.asyncProperty(text, fc.constantFrom(...places), async (text, place) => {
+        const printed = await printedByJob("mail", place(`${text}marker`));
+        expect(printed).toContain("marker");
+        expect(printed).not.toMatch(/(?!\n)[\p{Cc}\u202e\u2028]|\n(?! )/u);
+      }),
+      seeded(60),
+    );
+  });
+
+  it("is escaped in the exception of a subscriber, which keeps its cause", async () => {
+    print.mockClear();
+    cluster.member("a").transitions.subscribe(() => {
+      throw new Error("no order", { cause: new Error("%d\u001b[2J") });
+    });
+    await cluster.member("a").dispatch(1);
+    await cluster.advance(50);
+    expect(print.mock.calls.map((call) => format(...call))).toEqual([
+      expect.stringMatching(/^rxraft: a listener threw.*no order.*\[cause\]: Error: %d\\u001b\[2J\n/s),
+    ]);
   });
 });
 

@@ -116,7 +116,21 @@ describe("access", () => {
     };
     ops = opsHandler(node, { authorize, onError, limits: { heartbeatMs: 5 } });
     await ask(`${url}/events`);
-    expect(warn).toHaveBeenCalledWith(new Error("no logger"));
+    expect(warn).toHaveBeenCalledWith(new Error("no logger", { cause: new Error("no logger") }));
+    warn.mockRestore();
+  });
+
+  it("without onError, no part of the warning that Node.js prints has a client's control characters", async () => {
+    const warn = jest.spyOn(process, "emitWarning").mockImplementation(() => undefined);
+    const [raw, escaped] = ["100%s\u001b[2J\nforged", String.raw`100%s\u001b[2J\nforged`];
+    const error = Object.assign(new Error(raw), { name: raw, code: raw, detail: raw });
+    for (const thrown of [error, raw]) {
+      ops = opsHandler(node, { authorize: jest.fn().mockRejectedValue(thrown) });
+      expect(await ask(`${url}/members`)).toMatch(/^500 /);
+    }
+    const stack: unknown = expect.stringMatching(/100%s\\u001b\[2J\n {2}forged\n {4}at /);
+    const fields = { name: escaped, message: escaped, code: escaped, detail: escaped, stack, cause: error };
+    expect(warn.mock.calls).toEqual([[expect.objectContaining(fields)], [escaped]]);
     warn.mockRestore();
   });
 

@@ -102,13 +102,15 @@ describe("whileLeader with an async job", () => {
   });
 
   test.each([
-    ["is missing", {}],
-    ["fails", { onError: () => Promise.reject(new Error("no logger")) }],
-  ])("an error goes to the console if onError %s", async (_, handler) => {
+    ["is missing", {}, []],
+    ["fails", { onError: () => Promise.reject(new Error("no logger")) }, ["no logger"]],
+  ])("an error goes to the console if onError %s", async (_, handler, others) => {
     const print = jest.spyOn(console, "error").mockImplementation(() => undefined);
     whileLeader(node, () => Promise.reject(failure), { clock, ...handler });
     await elect(1);
-    expect(print.mock.calls).toEqual([expect.arrayContaining([failure])]);
+    expect(print.mock.calls.map(String)).toEqual(
+      [failure.message, ...others].map((text): unknown => expect.stringContaining(`Error: ${text}\n    at `)),
+    );
   });
 
   test("the abort itself is not reported", async () => {
