@@ -8,9 +8,12 @@ export function decoderOf(start: Uint8Array, options?: { readonly fatal: boolean
   return new TextDecoder(getBOMEncoding(start) ?? "utf-8", options);
 }
 
-/** Decodes a whole text. Its lines end with `\n`. */
-export function decodeText(bytes: Uint8Array): string {
-  return decoderOf(bytes).decode(bytes).replaceAll(/\r\n?/g, "\n");
+/**
+ * Decodes a whole text. Its lines end with `\n`.
+ * @throws {TypeError} for bytes that are not of its encoding. With `fatal: false`, they become U+FFFD instead.
+ */
+export function decodeText(bytes: Uint8Array, options = { fatal: true }): string {
+  return decoderOf(bytes, options).decode(bytes).replaceAll(/\r\n?/g, "\n");
 }
 
 /** For a text that is stored: it keeps its line ends. @throws {TypeError} for other encodings, which would be misread. */

@@ -167,8 +167,9 @@ class Credential<T> {
   async #revoke(): Promise<void> {
     if (this.kind.keep === undefined) return;
     const [option = "", path = ""] = Object.entries(this.files)[0] ?? [];
+    const decode = (bytes: Uint8Array): string => decodeText(bytes, { fatal: false });
     // `refresh` logs why a file can't be read. That may pass, as a lack of file descriptors does.
-    const text = existsSync(path) ? await readBytes(option, path).then(decodeText, () => null) : "";
+    const text = existsSync(path) ? await readBytes(option, path).then(decode, () => null) : "";
     if (text === null) return;
     this.parsed = { ...this.parsed, value: this.kind.keep(this.value, text) };
     this.texts = []; // the previous text, if it returns, must be loaded again

@@ -12,10 +12,17 @@ const MAX_BYTES = 16 << 20;
  * @throws {CliError} with exit code 2.
  */
 export async function readTextFile(option: string, path: string): Promise<string> {
-  const text = decodeText(await readBytes(option, path));
-  if (!text.includes("\0")) return text;
-  const advice = "save it as UTF-8. If it is a certificate or a key in DER or PKCS #12, convert it to PEM with openssl";
-  throw new CliError(`${option}: ${pathOf(option, path)} is not text in ${TEXT_ENCODINGS}; ${advice}`, EXIT.usage);
+  const bytes = await readBytes(option, path);
+  try {
+    const text = decodeText(bytes);
+    if (text.includes("\0")) throw new TypeError("it has zero bytes");
+    return text;
+  } catch (error) {
+    const advice =
+      "save it as UTF-8, with any lines that another program has appended. If it is a certificate or a key in DER or PKCS #12, convert it to PEM with openssl";
+    const problem = `is not text in ${TEXT_ENCODINGS} (${shortMessageOf(error)})`;
+    throw new CliError(`${option}: ${pathOf(option, path)} ${problem}; ${advice}`, EXIT.usage);
+  }
 }
 
 /** Like `readTextFile`, without decoding. */

@@ -240,6 +240,7 @@ describe("credentials and log", () => {
     ["all tokens of a deleted file", null, [null, null, null]],
     ["a higher role", `admin ${READ} oops\nwrite ${WRITE}\nread ${ADMIN}`, ["read", "write", "read"]],
     ["the higher of two roles", `read ${READ}\nwrite ${WRITE}\nread ${WRITE}`, ["read", "read", null]],
+    ["a deleted token beside text in Latin-1", Buffer.from(`read ${READ}\n# Zoë`, "latin1"), ["read", null, null]],
     [
       "a deleted token beside text in UTF-16",
       Buffer.concat([Buffer.from(`read ${READ}\n`), Buffer.from("# ok", "utf16le")]),

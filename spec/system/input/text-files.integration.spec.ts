@@ -8,6 +8,7 @@ import { createLog } from "../../../lib/cli/serve-log.js";
 import type { ServeFlags } from "../../../lib/cli/serve.js";
 import { ConfigError } from "../../../lib/base/errors.js";
 import { CliError } from "../../../lib/cli/terminal.js";
+import { openReplicated, waitFor } from "../../../lib/index.js";
 import type { OpsRequest } from "../../../lib/ops/http/index.js";
 import { TcpTransport } from "../../../lib/node/transport/tcp.js";
 import { Authority } from "../../support/certificates.js";
@@ -35,7 +36,7 @@ function load(flags: Partial<ServeFlags>): Promise<Credentials> {
 const roleOf = ({ tokens }: Credentials, token: string): unknown =>
   tokens?.value({ headers: { authorization: `Bearer ${token}` } } as OpsRequest);
 
-describe.each(ENCODINGS)("text in %s", (_, encode) => {
+describe.each(ENCODINGS.filter(([name]) => name !== "Latin-1"))("text in %s", (_, encode) => {
   it("is read from the files of rxraft serve", async () => {
     const [ca, certFile, keyFile] = [
       saved("ca", encode(authority.pem)),
@@ -77,6 +78,61 @@ describe("text in UTF-16 without a byte order mark", () => {
       new TcpTransport({ listen: "127.0.0.1:0", tls: { ...tls, [name]: Buffer.from(tls[name], "utf16le") } });
     expect(open).toThrow(ConfigError);
     expect(open).toThrow(message);
+  });
+});
+
+describe("bytes of another encoding", () => {
+  const [OLD, NEW] = ["0a1b2c3d4e5f6071".repeat(4), "9f2c4e6a8b0d1f35".repeat(4)];
+  const appended = (text: string, line: string, encoding: BufferEncoding) =>
+    Buffer.concat([Buffer.from(`\ufeff${text}`, "utf16le"), Buffer.from(line, encoding)]);
+  const withRemark = (text: string, encoding: BufferEncoding) => Buffer.from(`# Zoë's\n${text}`, encoding);
+
+  it("are refused in a secret that was appended to UTF-16, which works if it is UTF-16 too", async () => {
+    const loaded = load({ secretFile: saved("secret", appended(`${OLD}\r\n`, `${NEW}\n`, "utf8")) });
+    await expect(loaded).rejects.toThrow(CliError);
+    await expect(loaded).rejects.toThrow(/^(?!.*9f2c)--secret-file: .* save it as UTF-8/);
+    const { secret } = await load({ secretFile: saved("secret", appended(`${OLD}\r\n`, `${NEW}\n`, "utf16le")) });
+    expect(secret?.value).toBe(`${OLD}\n${NEW}\n`);
+  });
+
+  it("leave a running member with its old secret", async () => {
+    const { secret } = await load({ secretFile: saved("secret", appended(`${OLD}\r\n`, "", "utf8")) });
+    saved("secret", appended(`${OLD}\r\n`, `${NEW}\n`, "utf8"));
+    await secret?.refresh(0);
+    expect(secret?.value).toBe(`${OLD}\n`);
+  });
+
+  it.each<[string, string, (file: string) => Promise<unknown>]>([
+    ["--secret-file", OLD, (secretFile) => load({ secretFile })],
+    ["--tokens", TOKENS, (tokens) => load({ tokens })],
+    ["--http-cert", cert, (httpCert) => load({ httpCert, httpKey: saved("key", key) })],
+    ["--tls-key", key, (tlsKey) => load({ tlsCa: saved("ca", authority.pem), tlsCert: saved("cert", cert), tlsKey })],
+    ["--ca", authority.pem, (ca) => credentialsOf({ ca }, {})],
+  ])("are refused in a remark of %s, which may have any letter in UTF-8", async (option, text, read) => {
+    const refused = read(saved("file", withRemark(text, "latin1")));
+    await expect(refused).rejects.toThrow(CliError);
+    await expect(refused).rejects.toThrow(new RegExp(`^${option}: .* save it as UTF-8`));
+    await expect(read(saved("file", withRemark(text, "utf8")))).resolves.toBeDefined();
+  });
+
+  it.each(["ca", "cert", "key"] as const)("are refused in tls.%s", (name) => {
+    const tls = { ca: authority.pem, cert, key };
+    const opening = (encoding: BufferEncoding) => (): unknown =>
+      new TcpTransport({ listen: "127.0.0.1:0", tls: { ...tls, [name]: withRemark(tls[name], encoding) } });
+    expect(opening("latin1")).toThrow(ConfigError);
+    expect(opening("latin1")).toThrow(`${name} is not text in UTF-8`);
+    expect(opening("utf8")).not.toThrow();
+  });
+
+  it("in a renewed certificate leave a node in its own thread with the old one", async () => {
+    let tls = { ca: Buffer.from(authority.pem), cert: Buffer.from(cert), key: Buffer.from(key) };
+    const node = { id: "a", peers: { a: "127.0.0.1:0" }, dataDir: join(directory, "data"), tls: () => tls };
+    await using store = await openReplicated({ node, reducer: (state: null) => state, initial: null });
+    tls = { ...tls, cert: withRemark(cert, "latin1") };
+    const { problems } = await waitFor(store.node, (now) =>
+      now.problems.some(({ code }) => code === "certificateRefused"),
+    );
+    expect(JSON.stringify(problems)).toContain("cert is not text in UTF-8");
   });
 });
 

@@ -182,9 +182,9 @@ export function readTls(source: TlsSource): TlsOptions {
  */
 function contextOptions({ ca, cert, key, passphrase }: TlsOptions): SecureContextOptions {
   return {
-    ca: authorities(ca).map(pemText),
-    cert: pemText(cert),
-    key: pemText(key),
+    ca: authorities(ca).map((each) => pemText("ca", each)),
+    cert: pemText("cert", cert),
+    key: pemText("key", key),
     minVersion: "TLSv1.3",
     secureOptions: constants.SSL_OP_NO_TICKET,
     ...(passphrase === undefined ? {} : { passphrase }),
@@ -223,7 +223,7 @@ export function checkKeyOf(certificate: X509Certificate, key: Pem, passphrase?: 
 }
 
 function privateKeyIn(key: Pem, passphrase: string | undefined): KeyObject {
-  const text = pemText(key);
+  const text = pemText("key", key);
   try {
     return createPrivateKey({ key: text, passphrase: passphrase ?? "" });
   } catch (error) {
@@ -260,18 +260,23 @@ export async function checkRenewal(options: TlsOptions, identity: Parameters<typ
 }
 
 /** Decodes the bytes of a PEM file, which may be UTF-16. */
-export function pemText(pem: Pem): string {
-  return ArrayBuffer.isView(pem) ? decodeText(pem) : pem;
+function pemText(name: string, pem: Pem): string {
+  try {
+    return ArrayBuffer.isView(pem) ? decodeText(pem) : pem;
+  } catch (cause) {
+    throw new Error(`${name} is not text in ${TEXT_ENCODINGS}; save it as PEM in UTF-8`, { cause });
+  }
 }
 
+/** A `Buffer` arrives in the node's thread as a `Uint8Array`. */
 function authorities(ca: TlsOptions["ca"]): Pem[] {
-  return typeof ca === "string" || Buffer.isBuffer(ca) ? [ca] : [...ca];
+  return typeof ca === "string" || ArrayBuffer.isView(ca) ? [ca] : [...ca];
 }
 
 /** Returns all certificates of a PEM text. Throws if there is none, or one is damaged; `node:tls` would skip it in silence. */
 export function certificatesIn(name: string, pem: unknown): [X509Certificate, ...X509Certificate[]] {
   const marks = (part: string): number => part.match(/(BEGIN|END) [A-Z\d ]*CERTIFICATE-/g)?.length ?? 0;
-  const text = ArrayBuffer.isView(pem) ? pemText(pem as Buffer) : String(pem);
+  const text = ArrayBuffer.isView(pem) ? pemText(name, pem as Buffer) : String(pem);
   const parts = text.split(/(?<=END [A-Z\d ]*CERTIFICATE-.*\r?\n)/);
   const [first = "", ...others] = parts.filter((part) => marks(part) > 0);
   const parse = (part: string, position: number): X509Certificate => {
