@@ -1,10 +1,11 @@
 /**
  * Addresses, ids and lists of peers as people write them, on the command line and in the option `peers`. Each parser
- * throws an `Error` whose message the user sees.
+ * throws an `Error` whose message the user sees. None judges a host, because a node with data must start with the
+ * addresses that it has stored.
  */
 import type { NodeInfo } from "../core/configuration.js";
 import { isValidId } from "../core/entry.js";
-import { type Address, addressFault, formatAddress, parseAddress as splitAddress } from "./address.js";
+import { type Address, formatAddress, parseAddress as splitAddress, shapeFault } from "./address.js";
 
 /** The metadata key under which a node's HTTP address is stored. The value is `host:port` or a URL. */
 export const HTTP_LABEL = "http";
@@ -13,7 +14,7 @@ export const HTTP_LABEL = "http";
 export function parseAddress(text: string): Address {
   const complete = text.replace(/^(?=:\d+$)/, "127.0.0.1");
   const address = splitAddress(complete);
-  const fault = addressFault(complete, { allowsAnyPort: true });
+  const fault = shapeFault(complete, { allowsAnyPort: true });
   if (address !== null && fault === null) return address;
   throw new Error(`${JSON.stringify(text)} is not an address; write host:port, such as 127.0.0.1:8101; ${fault}`);
 }

@@ -1,9 +1,17 @@
+import { hostFault } from "../node/transport/tcp/addresses.js";
 import { isHostPattern } from "../ops/http/access.js";
 
 // Addresses, ids and numbers in command-line arguments. Each parser throws an `Error` whose message the user sees.
 
 export type { Address } from "../base/address.js";
 export * from "../base/address-text.js";
+
+/** Returns a parsed address or URL, unless it is `host:port` with a wrong host. Not for one that may be stored. */
+export function checkedHost(address: string): string {
+  const fault = hostFault(address);
+  if (fault === null) return address;
+  throw new Error(`${JSON.stringify(address)} is not an address: ${fault}`);
+}
 
 /** Parses a list of host names, such as `kv.example.com,*.internal`. */
 export function parseHosts(text: string): string[] {

@@ -5,7 +5,7 @@ import type { NodeInfo } from "../core/configuration.js";
 import type { EventOf } from "../core/events.js";
 import { type ConfigurationReport, httpOf, type MembersReport } from "../ops/http/member-report.js";
 import { newcomers, type Nodes, peerOf, readdressed, withHttp } from "./add-peers.js";
-import { parseId, parseKnownAddress, parsePeerEndpoint } from "./addresses.js";
+import { checkedHost, parseId, parseKnownAddress, parsePeerEndpoint } from "./addresses.js";
 import { type Cell, type ClientCommand, type ClientContext, print, table } from "./client-command.js";
 import { unknownAddress } from "./cluster-client.js";
 import { tailEvents } from "./event-tail.js";
@@ -129,7 +129,7 @@ function withFlags(node: NodeInfo, { flags }: ClientContext): NodeInfo {
 
 /** `--http` takes what `peers` takes after a node's Raft address, whose host is the default. */
 function httpFlagOf({ http }: ClientContext["flags"], raftAddress: string): string | undefined {
-  return http === undefined ? undefined : orUsageError(() => parsePeerEndpoint(http, raftAddress));
+  return http === undefined ? undefined : orUsageError(() => checkedHost(parsePeerEndpoint(http, raftAddress)));
 }
 
 function addedText(ids: readonly string[], staysLearner: boolean): string {
@@ -235,7 +235,7 @@ function wholeChange(
 }
 
 function idAndAddress({ args: [id = "", address = ""] }: ClientContext): [id: string, address: string] {
-  return [orUsageError(() => parseId(id)), orUsageError(() => parseKnownAddress(address))];
+  return [orUsageError(() => parseId(id)), orUsageError(() => checkedHost(parseKnownAddress(address)))];
 }
 
 function change({ cluster, flags }: ClientContext, body: Record<string, unknown>): Promise<ConfigurationReport> {

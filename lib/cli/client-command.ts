@@ -3,7 +3,7 @@ import { TTL_MS } from "../store/coordination/claim.js";
 import { isEventType } from "../events/text.js";
 import { certificatesIn } from "../node/transport/tcp/tls.js";
 import { KV_LIMITS } from "./kv-service/kv-machine.js";
-import { endpointUrl, parseEndpoints, parseId, parseInteger } from "./addresses.js";
+import { checkedHost, endpointUrl, parseEndpoints, parseId, parseInteger } from "./addresses.js";
 import type { ClusterClient } from "./cluster-client.js";
 import type { ClientCredentials } from "./http-client.js";
 import { CliError, EXIT, orUsageError, type Style, type Terminal, type Tone } from "./terminal.js";
@@ -184,7 +184,7 @@ export const OPTIONS: Readonly<Record<keyof ClientFlags, OptionSpec>> = {
   endpoint: {
     flags: "--endpoint <address,…>",
     description: `HTTP addresses of one or more nodes, as host:port or as URLs such as https://host:3000/raft; the command finds the other nodes itself (default: ${DEFAULT_ENDPOINTS.join(",")})`,
-    parse: parseEndpoints,
+    parse: (text: string) => parseEndpoints(text).map(checkedHost),
     env: "RXRAFT_ENDPOINT",
   },
   ca: {

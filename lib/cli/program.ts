@@ -1,6 +1,14 @@
 import { Command, CommanderError, InvalidArgumentError, Option } from "commander";
 import { TTL_MS } from "../store/coordination/claim.js";
-import { parseAddress, parseHosts, parseId, parseInteger, parseKnownAddress, parsePeers } from "./addresses.js";
+import {
+  checkedHost,
+  parseAddress,
+  parseHosts,
+  parseId,
+  parseInteger,
+  parseKnownAddress,
+  parsePeers,
+} from "./addresses.js";
 import {
   campaignCommand,
   initCommand,
@@ -174,7 +182,7 @@ function addServe(program: Command): Command {
     )
     .addOption(
       new Option("--http <host:port>", "HTTP address; port 0 takes any free port")
-        .argParser(parsed(parseAddress))
+        .argParser(parsed((text) => parseAddress(checkedHost(text))))
         .default({ host: "127.0.0.1", port: 8101 }, "127.0.0.1:8101"),
     )
     .option(

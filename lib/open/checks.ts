@@ -130,7 +130,7 @@ async function networkProblems({ peers, listen, secret, tls }: Unchecked): Promi
     const address = isRecord(peer) ? peer["address"] : peer;
     return typeof address === "string" ? [[id, address] as const] : [];
   });
-  // `checkFounders` judges the hosts, once it is known that the node will use them.
+  // `checkFirstStart` judges the hosts, once it is known that the node will use them.
   const problems = addressProblems("peers", addresses, { allowsAnyPort: true, allowsAnyHost: true });
   if (peers === undefined && listen === undefined) {
     const allowed =

@@ -12,16 +12,13 @@ export function foundersOf(peers: Readonly<Record<NodeId, NewNode>>): Configurat
 
 /**
  * Only for a node without data. A node with data ignores `peers`, and must start with what an earlier release accepted.
+ * @param founders null for a node that joins.
  * @throws {ConfigError} if a host is malformed, or if no node could receive the configuration.
  */
-export function checkFounders(founders: Configuration, transport: Transport): void {
-  const { socketAddresses } = transport;
-  const sockets = Object.entries(founders.nodes)
-    .map(([id, { address }]) => [id, address] as const)
-    .filter(([, address]) => socketAddresses?.parseAddress(address) !== null); // a lone node needs no address
-  const problems = socketAddresses?.addressProblems("peers", sockets, { allowsAnyPort: true }) ?? [];
-  const tooLarge = sizeFault(NO_CONFIGURATION, founders);
+export function checkFirstStart(founders: Configuration | null, { socketAddresses }: Transport): void {
+  const problems = socketAddresses?.firstStartProblems(founders?.nodes ?? {}) ?? [];
+  const tooLarge = founders === null ? null : sizeFault(NO_CONFIGURATION, founders);
   if (tooLarge !== null)
-    problems.push({ option: "peers", value: founders.nodes, allowed: `less, because ${tooLarge}` });
+    problems.push({ option: "peers", value: founders?.nodes, allowed: `less, because ${tooLarge}` });
   if (problems.length > 0) throw new ConfigError(problems);
 }

@@ -1,5 +1,5 @@
 import { BehaviorSubject, distinctUntilChanged, type Observable, ReplaySubject, Subject } from "rxjs";
-import { isLoopback, parseAddress, SOCKET_ADDRESSES } from "../../base/address.js";
+import { isLoopback, parseAddress } from "../../base/address.js";
 import { ConfigError, TransportError } from "../../base/errors.js";
 import type {
   ConnectionChange,
@@ -11,6 +11,7 @@ import type {
 } from "../../base/ports.js";
 import { realTimers } from "../../base/real-clock.js";
 import { isValidId, type NodeId } from "../../core/entry.js";
+import { socketAddressesOf } from "./tcp/addresses.js";
 import { type CertificateExpiry, expiryOf } from "./tcp/certificate-expiry.js";
 import { Dialer, Listener, type TransportContext } from "./tcp/connections.js";
 import { FRAME_HEADER_BYTES, FRAME_TYPE, PIECE_BYTES, sealFrame, splitIntoPieces } from "./tcp/frames.js";
@@ -90,7 +91,7 @@ export class TcpTransport implements Transport {
   readonly renewalRefusals: Transport["renewalRefusals"] = this.#renewalRefusals.asObservable();
 
   /** @internal */
-  readonly socketAddresses: Transport["socketAddresses"] = SOCKET_ADDRESSES;
+  readonly socketAddresses: Transport["socketAddresses"];
 
   #state: State = { type: "new" };
   #stopping: Promise<void> | null = null;
@@ -106,6 +107,7 @@ export class TcpTransport implements Transport {
   /** @throws {ConfigError} that lists all wrong options */
   constructor(options: TcpTransportOptions) {
     this.#settings = tcpSettings(options);
+    this.socketAddresses = socketAddressesOf(options.listen);
   }
 
   /**

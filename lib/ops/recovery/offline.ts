@@ -1,6 +1,5 @@
 import { join } from "node:path";
 import { isDeepStrictEqual } from "node:util";
-import { addressProblems } from "../../base/address.js";
 import { anything, callback, checked, rule, whole } from "../../base/check.js";
 import { isCheckpoint } from "../../base/checkpoint.js";
 import { ConfigError, CorruptLogError, StorageError } from "../../base/errors.js";
@@ -26,6 +25,7 @@ import { isRecord } from "../../core/is-record.js";
 import { type NewNode, planChange, sizeFault } from "../../core/membership.js";
 import { withMove } from "../../core/move.js";
 import { FORMAT, MIN_FORMAT, versionsOf } from "../../core/versions.js";
+import { addressProblems, httpProblems } from "../../node/transport/tcp/addresses.js";
 import { FileStorage } from "../../node/storage/file.js";
 import { IDENTITY_FILE, randomIncarnation, readIdentity, writeMove } from "../../node/storage/file/directory.js";
 import { prepareReplacement } from "../../node/storage/file/replacement.js";
@@ -376,6 +376,7 @@ function checkedNodes(option: string, given: Readonly<Record<NodeId, NewNode>>):
     throw new ConfigError([{ option, value: given, allowed: `ids with their addresses (${plan.refusal})` }]);
   const addresses = Object.entries(plan.target.nodes).map(([id, { address }]) => [id, address] as const);
   const problems = addressProblems(option, addresses, { allowsAnyPort: true });
+  problems.push(...httpProblems(option, plan.target.nodes));
   if (problems.length > 0) throw new ConfigError(problems);
   return plan.target.nodes;
 }

@@ -1,6 +1,10 @@
 import { execFile } from "node:child_process";
+import dns from "node:dns";
+import { once } from "node:events";
 import { rmSync } from "node:fs";
+import net from "node:net";
 import { promisify } from "node:util";
+import threads from "node:worker_threads";
 import { ConfigError, OutdatedError } from "../../../lib/base/errors.js";
 import { msgpackCodec } from "../../../lib/base/codec/index.js";
 import {
@@ -30,6 +34,39 @@ describe("a thread of its own, which is the default", () => {
     dataDir = temporaryDirectory();
   });
   afterEach(() => rmSync(dataDir, { recursive: true, force: true }));
+
+  it("has the application's settings for DNS and connections", async () => {
+    const settings = () =>
+      [
+        dns.getDefaultResultOrder(),
+        net.getDefaultAutoSelectFamily(),
+        net.getDefaultAutoSelectFamilyAttemptTimeout(),
+      ] as const;
+    const set = (...[order, autoSelects, timeoutMs]: ReturnType<typeof settings>): void => {
+      dns.setDefaultResultOrder(order);
+      net.setDefaultAutoSelectFamily(autoSelects);
+      net.setDefaultAutoSelectFamilyAttemptTimeout(timeoutMs);
+    };
+    const report = `;setImmediate(() => {
+      const [dns, net] = ["dns", "net"].map((name) => process.getBuiltinModule(name));
+      const settings = [dns.getDefaultResultOrder(), net.getDefaultAutoSelectFamily(), net.getDefaultAutoSelectFamilyAttemptTimeout()];
+      new BroadcastChannel("settings").postMessage(settings);
+    });`;
+    const [{ Worker }, before, channel] = [threads, settings(), new threads.BroadcastChannel("settings")];
+    const spy = jest
+      .spyOn(threads, "Worker")
+      .mockImplementationOnce((code, options) => new Worker(`${String(code)}\n${report}`, options));
+    try {
+      set("ipv6first", false, 1234);
+      const reported = once(channel, "message");
+      await (await openRaftNode({ ...alone, dataDir, stateMachine: new ListMachine() })).stop();
+      expect(await reported).toMatchObject([{ data: ["ipv6first", false, 1234] }]);
+    } finally {
+      set(...before);
+      spy.mockRestore();
+      channel.close();
+    }
+  });
 
   it("works with saveBackup", async () => {
     const counter = { reducer: (sum: number, by: number) => sum + by, initial: 0 };

@@ -1,4 +1,4 @@
-import type { SocketAddresses } from "../../../base/address.js";
+import { isSameAddress, type SocketAddresses } from "../../../base/address.js";
 import { unknownOptions } from "../../../base/check.js";
 import { describeProblem } from "../../../base/errors.js";
 import type { Configuration } from "../../../core/configuration.js";
@@ -57,7 +57,7 @@ function addressesFault(
   addresses: readonly [NodeId, string][],
   self: NodeId,
   target: Configuration,
-  { addressFault, isSameAddress }: SocketAddresses,
+  { addressFault }: SocketAddresses,
 ): string | null {
   const taken = new Map([[self, target.nodes[self]?.address ?? ""]]);
   for (const [id, address] of addresses) {

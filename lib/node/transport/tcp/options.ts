@@ -5,7 +5,7 @@ import { ConfigError, type ConfigProblem, messageOf } from "../../../base/errors
 import { parseSecrets, readSecret, SECRET_RULE, type SecretSource } from "./secret.js";
 import { checkTls, readTls, type TlsSource } from "./tls.js";
 
-export { addressProblems } from "../../../base/address.js";
+export { addressProblems } from "./addresses.js";
 import type { Timers } from "../../../base/real-clock.js";
 
 /** Options of `TcpTransport`. The defaults suit a few nodes in one region. */
