@@ -60,6 +60,15 @@ describe("rxraft sql", () => {
   });
   afterAll(() => cluster.close());
 
+  it("refuses text that is nested beyond SQLite's limit at that depth, and runs text below it", async () => {
+    await serve({ sql: "write" });
+    const nested = (depth: number) => `SELECT ${"(".repeat(depth)}1${")".repeat(depth)}`;
+    // If the rest were split, the number of its statements would be refused first.
+    const script = `${nested(100_000)}${"; SELECT 1".repeat(10_000)}`;
+    expect(await sql(script)).toMatchObject(failed("at character 2508, the SQL is nested more than 2500 levels"));
+    expect((await json(nested(2_400))).results).toMatchObject([{ rows: [[1]] }]);
+  });
+
   it("prints a table for each statement", async () => {
     expect(await sql("SELECT * FROM notes; SELECT text FROM notes WHERE 0")).toMatchObject({
       code: EXIT.ok,

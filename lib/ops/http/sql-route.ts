@@ -4,9 +4,8 @@ import { isText } from "../../base/shapes.js";
 import { ActionRefusedError, ConfigError, EncodingError, KeyReusedError, ResultLostError } from "../../base/errors.js";
 import { isName } from "../../store/coordination/fields.js";
 import { adviceOnSlowScript, IMPORT_ADVICE } from "../../sqlite/text/export-script.js";
-import { withoutOuterTransaction } from "../../sqlite/plain/parse.js";
+import { splitPlainScript, withoutOuterTransaction } from "../../sqlite/plain/parse.js";
 import type { PlainSql, StatementResult } from "../../sqlite/base/plain-sql.js";
-import { splitScript } from "../../sqlite/text/syntax.js";
 import { catchUp } from "./catch-up.js";
 import { type Exchange, HttpProblem, paramsOf } from "./exchange.js";
 import type { OpsService, Routes } from "./handler.js";
@@ -94,7 +93,7 @@ export function sqlRoutes(target: Target): Routes {
 
 /** @throws {HttpProblem} 400 or 413 */
 function statementsIn(sql: string): readonly string[] {
-  const statements = withoutOuterTransaction(splitScript(sql));
+  const statements = withoutOuterTransaction(splitPlainScript(sql));
   if (statements.length === 0) throw new HttpProblem(400, "bad_request", "the SQL has no statement");
   if (statements.length <= SQL_LIMITS.statements) return statements;
   const message = `the SQL has more than ${SQL_LIMITS.statements} statements; split it (parent tables first), or insert several rows with each. Or, ${IMPORT_ADVICE}`;

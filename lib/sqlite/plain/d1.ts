@@ -5,9 +5,9 @@ import { userOf, type UserOptions } from "../../store/user-option.js";
 import { type PlainSql, plainSqlOf, type Plan, type SqlBatch, type StatementResult } from "../base/plain-sql.js";
 import type { AnyTransactions } from "../base/program.js";
 import type { DatabaseStore } from "../store.js";
-import { splitScript } from "../text/syntax.js";
 import type { D1Binding, D1Result, D1Statement } from "./d1-interface.js";
 import { fromSqlite, objectsOf, toSqlite } from "./d1-values.js";
+import { splitPlainScript } from "./parse.js";
 
 type Send = (...batch: Parameters<PlainSql["plan"]>) => Promise<StatementResult[]>;
 
@@ -52,12 +52,17 @@ export function d1Of<T extends AnyTransactions, Q>(db: DatabaseStore<T, Q>, opti
     return calls.count(plan.writes ? "write" : "read", () => plainSql.run(plan, caller));
   };
 
-  const prepare: D1Binding["prepare"] = (text) => new Statement(send, statementsIn(requireText(text)), []);
+  const prepare: D1Binding["prepare"] = (text) => {
+    requireText(text);
+    let texts: readonly string[] | undefined;
+    // Splitting may refuse the text, and a refusal must reject the call that runs it.
+    return new Statement(send, () => (texts ??= statementsIn(text)), []);
+  };
   const batch: D1Binding["batch"] = async (statements) => {
     if (!Array.isArray(statements) || !statements.every((each) => each instanceof Statement))
       throw new TypeError("batch() takes an array of statements from prepare() or bind(), which have not been run");
     const startedAt = performance.now();
-    const counts = statements.map(({ texts }) => texts.length);
+    const counts = statements.map(({ texts }) => texts().length);
     const results = await send(statements.flatMap(({ bound }) => bound));
     const duration = performance.now() - startedAt;
     let end = 0;
@@ -69,7 +74,7 @@ export function d1Of<T extends AnyTransactions, Q>(db: DatabaseStore<T, Q>, opti
     async exec(script) {
       const startedAt = performance.now();
       const results = await send(
-        splitScript(requireText(script)).map((text) => [text, []]),
+        splitPlainScript(requireText(script)).map((text) => [text, []]),
         SCRIPT,
       );
       return { count: results.length, duration: performance.now() - startedAt };
@@ -82,13 +87,13 @@ export function d1Of<T extends AnyTransactions, Q>(db: DatabaseStore<T, Q>, opti
 class Statement implements D1Statement {
   constructor(
     private readonly send: Send,
-    readonly texts: readonly string[],
+    readonly texts: () => readonly string[],
     private readonly values: readonly unknown[],
   ) {}
 
   /** As in D1, the last of several statements gets the values. */
   get bound(): SqlBatch["statements"] {
-    return this.texts.map((text, at, { length }) => [text, at === length - 1 ? this.values : []]);
+    return this.texts().map((text, at, { length }) => [text, at === length - 1 ? this.values : []]);
   }
 
   bind(...values: unknown[]): D1Statement {
@@ -124,7 +129,7 @@ class Statement implements D1Statement {
 }
 
 function statementsIn(text: string): readonly string[] {
-  const texts = /;\s*\S/.test(text) ? splitScript(text) : [];
+  const texts = /;\s*\S/.test(text) ? splitPlainScript(text) : [];
   // In the caches of statements, a slice would keep the whole text in memory.
   return texts.length > 1 ? texts.map((each) => copyText(each)) : [text];
 }

@@ -1,9 +1,10 @@
 /** Checks a statement of plain SQL by its text. SQLite can't be asked yet, because this member's schema may be behind. */
 import { SchemaChangeError } from "../text/export-script.js";
 import type { Directive } from "../base/plain-sql.js";
+import { boundedTokensOf } from "../text/nesting.js";
 import { PASTED } from "../text/pasting.js";
 import { unquoted } from "../text/schema.js";
-import { beginningOf, createsIfMissing, type Token, tokensOf, wordsOf } from "../text/syntax.js";
+import { beginningOf, createsIfMissing, splitScript, type Token, tokensOf, wordsOf } from "../text/syntax.js";
 
 export interface Parsed {
   /** What SQLite gets. */
@@ -77,6 +78,11 @@ export function valuesFor({ numbered }: Parsed, values: readonly unknown[]): rea
   return [...values.filter((_, at) => !numbered.has(at + 1)), Object.fromEntries(named)];
 }
 
+/** @throws {TransactionRefusedError} if a statement is nested too deeply. */
+export function splitPlainScript(script: string): string[] {
+  return splitScript(script, boundedTokensOf);
+}
+
 /** A script is one transaction anyway, so `BEGIN` and `COMMIT` around all but its pragmas mean nothing. */
 export function withoutOuterTransaction(statements: readonly string[]): readonly string[] {
   const isNoPragma = (text: string): boolean => wordsOf(text).next().value !== "PRAGMA";
@@ -89,7 +95,7 @@ export function withoutOuterTransaction(statements: readonly string[]): readonly
 function scan(text: string): Findings {
   const found: Findings = { numbered: new Map() };
   let [beforeLast, last] = ["", ""];
-  for (const word of wordsOf(text)) {
+  for (const { word } of boundedTokensOf(text)) {
     if (PASTED.test(word)) found.pasted ??= word;
     const isDollarNumber = /^\$[1-9]\d*$/.test(word);
     found.hasQuestionMark ||= word.startsWith("?");

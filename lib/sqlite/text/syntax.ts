@@ -52,7 +52,7 @@ export function statementsOf(migration: string): string[] {
 }
 
 /** Leaves out empty statements. If one of the others were two, the driver would refuse it. */
-export function splitScript(script: string): string[] {
+export function splitScript(script: string, tokenize = tokensOf): string[] {
   const statements: string[] = [];
   let words: string[] = [];
   let [start, isTrigger] = [0, false];
@@ -60,7 +60,7 @@ export function splitScript(script: string): string[] {
     if (words.length > 0) statements.push(script.slice(start, end));
     [words, start, isTrigger] = [[], end + 1, false];
   };
-  for (const { word, at } of tokensOf(script)) {
+  for (const { word, at } of tokenize(script)) {
     // The body of a trigger has statements of its own.
     if (word === ";" && (!isTrigger || words.slice(-2).join("") === ";END")) endAt(at);
     else if (words.push(word) <= 3) isTrigger ||= TRIGGER.test(words.join(" "));

@@ -36,6 +36,50 @@ describe("a D1 binding", () => {
     expect(await texts()).toEqual(["run", "all", "first", "column", "raw", "session"]);
   });
 
+  describe.each([
+    ["parentheses", "(", ")"],
+    ["CASE", "CASE ", " WHEN 1 THEN 1 END"],
+    ["prefix operators", "~ - NOT + ", ""],
+  ])("with nested %s", (_, opening, closing) => {
+    const nested = (depth: number) => `SELECT ${opening.repeat(depth)}1${closing.repeat(depth)}`;
+
+    it("refuses a text that is too deep in each of its methods, before it reads the rest", async () => {
+      const text = `${nested(2_501)}, “never read”`;
+      const script = `INSERT INTO notes (text) VALUES (1); ${text}`;
+      const message = /^at character \d+, the SQL is nested more than 2500 levels deep/;
+      await expectRefusal(d1.prepare(text).all(), message);
+      await expectRefusal(d1.prepare(script).run(), message);
+      await expectRefusal(d1.batch([add(1), d1.prepare(script)]), message);
+      await expectRefusal(d1.exec(script), message);
+      expect(await texts()).toEqual([]);
+    });
+
+    it("runs the deepest text that SQLite itself takes", async () => {
+      const db = new Database(":memory:");
+      let [taken, refused] = [1, 2_501];
+      while (refused - taken > 1) {
+        const depth = (taken + refused) >> 1;
+        try {
+          db.prepare(nested(depth));
+          taken = depth;
+        } catch {
+          refused = depth;
+        }
+      }
+      const expected = db.prepare(nested(taken)).raw().all();
+      db.close();
+      expect(taken).toBeGreaterThan(200);
+      expect(await d1.prepare(nested(taken)).raw()).toEqual(expected);
+    });
+  });
+
+  it("counts no level for what has ended, or is in a string, a name or a comment", async () => {
+    const many = "(".repeat(3_000);
+    const list = "(CASE WHEN NOT -1 THEN 0 ELSE 1 END), ".repeat(3_000);
+    const text = `SELECT length('${many}') AS "${many}" /* ${many} */ WHERE 1 IN (${list}1)`;
+    expect(await d1.prepare(text).raw()).toEqual([[3_000]]);
+  });
+
   it("gives null without a row, but still the names of the columns", async () => {
     const none = d1.prepare("SELECT * FROM notes");
     expect([await none.first(), await none.first("id"), await none.raw({ columnNames: true })]).toEqual([
