@@ -81,7 +81,7 @@ describe("users' text in an error that nobody handles", () => {
       (text) => Object.assign(new Error(), { fields: { [text]: text } }),
     ];
     await fc.assert(
-      fc.asyncProperty(text, fc.constantFrom(...places), async (text, place) => {
+      fc.property(text, fc.constantFrom(...places), async (text, place) => {
         const printed = await printedByJob("mail", place(`${text}marker`));
         expect(printed).toContain("marker");
         expect(printed).not.toMatch(/(?!\n)[\p{Cc}\u202e\u2028]|\n(?! )/u);

@@ -152,6 +152,8 @@ describe("the command line", () => {
     [["serve"], "required option '--id <id>' not specified"],
     [[...SERVE, "--http", "nowhere"], '"nowhere" is not an address; write host:port'],
     [[...SERVE, "--http", "127.0.0.1:70000"], "is not an address"],
+    [[...SERVE, "--http", "127.0.0.010:8101"], "without leading zeros"],
+    [["get", "a", "--endpoint", "127.0.0.1:8101,127.0.0.010:8101"], "without leading zeros"],
     [[...SERVE, "--peers", "a"], '"a" has no address; write a=host:port'],
     [[...SERVE, "--peers", "a=h:1,a=h:2"], "the node a is given twice"],
     [[...SERVE, "--peers", "a=h:0"], '"h:0" has port 0'],

@@ -45,7 +45,13 @@ describe("plain SQL in a heap of 160 MB", () => {
     ["comments without an end", () => `SELECT 1 AS a ${filled("/* ")}`, EXIT.ok, "(1 row)"],
     ["brackets without an end", () => `SELECT ${filled("[")}`, EXIT.failed, "unrecognized token"],
     ["a million statements", () => filled("ab;"), EXIT.failed, "more than 10000 statements"],
-    ["a long pragma", () => `PRAGMA table_info${filled("(")}`, EXIT.failed, "too long"],
+    ["a long pragma", () => `PRAGMA table_info(${filled("a,")}`, EXIT.failed, "too long"],
+    [
+      "parentheses without an end",
+      () => `PRAGMA table_info${filled("(")}`,
+      EXIT.failed,
+      "nested more than 2500 levels",
+    ],
     ["a text of 200 MB", () => "SELECT hex(zeroblob(1e8))", EXIT.ok, LEFT_OUT],
     ["a row of 240 MB", () => `SELECT ${listOf(2_000, "hex(zeroblob(6e4))")}`, EXIT.ok, LEFT_OUT],
     [
