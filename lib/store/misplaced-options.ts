@@ -7,6 +7,7 @@
  * even if this run takes another branch. Otherwise a run must show it, because the function may leave that to another.
  */
 import { READ_OPTIONS } from "../base/call.js";
+import { isEqual } from "../base/codec/patch.js";
 import { kindOf } from "../base/codec/plain-data.js";
 import { ConfigError } from "../base/errors.js";
 import { DISPATCH_OPTIONS } from "./interface.js";
@@ -68,6 +69,7 @@ export function requiringOptionsRead<T>(
   if (unread().length === 0) return run(args);
   const result = run(args.with(-1, watched(last as object, noteRead)));
   if (unread().length === 0) return result;
+  if (isEqual(result, last, 0)) return last as T; // the caller gets all of it back, and nothing else
   const advice = "; if it is an argument, pass {} as the options";
   throw refusalOf(callee, keys, `only what the ${kind} reads`, advice);
 }

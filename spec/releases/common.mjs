@@ -15,7 +15,7 @@ export const PATIENCE_MS = 60_000;
 
 // The system takes the ports of outgoing connections from a higher range, so these stay free until a node listens.
 const SPARE_PORTS = range(20000, 20898);
-const FIXTURE_PORTS = [...range(20900, 20999), ...range(25900, 25919)];
+const FIXTURE_PORTS = [...range(20900, 20999), ...range(25900, 25921)];
 const LOCK_PORT = 20899;
 
 const children = new Set();

@@ -100,4 +100,5 @@ export const GATE_FIXTURES = {
     "store-three-members-changed",
   ],
   "format-7": ["backup-of-alarms-parked"],
+  "format-8": ["gallery-killed", "sqlite-gallery-killed"],
 };

@@ -11,6 +11,7 @@ import { openAlarms } from "./alarms.mjs";
 import { APPS, openStore, show, tickets } from "./apps.mjs";
 import { PATIENCE_MS, scratch, until } from "./common.mjs";
 import { openDepot, outcomeOf, runPipe } from "./depot.mjs";
+import { openGallery, playRound as playGalleryRound } from "./gallery.mjs";
 import { openSqliteOptions, playRound, rowsAfter } from "./sqlite-options.mjs";
 
 const CALM = { electionTimeoutMinMs: 1500, electionTimeoutMaxMs: 3000, requestTimeoutMs: PATIENCE_MS };
@@ -226,6 +227,10 @@ export const STORE_FIXTURES = {
     return expected;
   },
 
+  "gallery-killed": (folder) => killedGallery(folder, peersAt(25920, "a"), false),
+
+  "sqlite-gallery-killed": (folder) => killedGallery(folder, peersAt(25921, "a"), true),
+
   async "sqlite-compile-options-log-without-its-database"(folder) {
     const [live, peers, rounds] = [scratch(), peersAt(25909, "a"), ["first", "second"]];
     const db = await openSqliteOptions({ id: "a", peers, dataDir: join(live, "a"), ...CALM });
@@ -389,6 +394,20 @@ async function parkedAlarms(peers) {
     if (place === "snapshot") await store.node.compactLog((await store.node.takeSnapshot()).last.index);
   }
   return { store, live, expected };
+}
+
+/** One round is in a snapshot, and one only in the log. */
+async function killedGallery(folder, peers, isSql) {
+  const live = scratch();
+  const store = await openGallery({ id: "a", peers, dataDir: join(live, "a"), ...CALM }, { isSql });
+  const rounds = [await playGalleryRound(store, "c0ffee")];
+  await until("a parked timer", () => store.metrics.value.problems.some(({ code }) => code === "timerWaits"));
+  await store.node.compactLog((await store.node.takeSnapshot()).last.index);
+  rounds.push(await playGalleryRound(store, "0decaf"));
+  for (const { reason } of rounds) assert.match(reason, /^unexpected error at entry/);
+  await copyIdle(live, folder, ["a"]);
+  await store.stop();
+  return { kind: "gallery", peers, isSql, rounds };
 }
 
 async function copyIdle(live, folder, ids) {

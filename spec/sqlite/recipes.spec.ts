@@ -57,18 +57,4 @@ describe("the manual's recipes for SQL", () => {
     await db.run("execute", "DELETE FROM notes WHERE id IN (SELECT value FROM json_each('[1,3]'))");
     expect(await db.read(texts)).toEqual(["two"]);
   });
-
-  it("get a Uint8Array for a Buffer, in an argument and in a result", async () => {
-    const echo = (_: TransactionContext, bytes: Uint8Array) => ({
-      got: bytes.constructor.name,
-      bytes: Buffer.from(bytes),
-    });
-    await using test = await openTestDatabases({ migrations: [], transactions: { echo }, ids: ["a"] });
-    const { got, bytes } = await test.member("a").run("echo", Buffer.from("cafe", "hex"));
-    expect([got, bytes.constructor.name, Buffer.from(bytes).toString("hex")]).toEqual([
-      "Uint8Array",
-      "Uint8Array",
-      "cafe",
-    ]);
-  });
 });

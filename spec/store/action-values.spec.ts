@@ -11,6 +11,7 @@ import {
 import { ListMachine } from "../support/list-machine.js";
 import { type Program, RolloutCluster } from "../support/rollout-cluster.js";
 import { catchWarnings } from "../support/warnings.js";
+import { bugWith } from "../support/bugs.js";
 
 const parts = (): {
   id: string;
@@ -71,7 +72,7 @@ describe("an instance in an action", () => {
     const reducer = (_: unknown, action: unknown): string => JSON.stringify(action);
     await using store = await openReplicated({ node: parts(), reducer, initial: "" });
     await store.dispatch([new Refund(), new Date(0), Buffer.from([7]), new Set([1])]);
-    expect(store.state.value).toBe('[{"cents":250},"1970-01-01T00:00:00.000Z",{"0":7},[1]]');
+    expect(store.state.value).toBe('[{"cents":250},"1970-01-01T00:00:00.000Z",{"type":"Buffer","data":[7]},[1]]');
   });
 
   it("may have a getter if a reducer gives it to a timer or a will, or a migration does, as in logged entries", async () => {
@@ -134,6 +135,6 @@ describe("an ordinary value", () => {
       initial: 0,
     });
     await expect(store.dispatch(new Zoned(0))).rejects.toThrow(EncodingError);
-    await expect(store.dispatch(1)).rejects.toThrow("state is an instance of Day");
+    await expect(store.dispatch(1)).rejects.toMatchObject(bugWith("state is an instance of Day"));
   });
 });

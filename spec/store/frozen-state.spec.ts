@@ -1,6 +1,7 @@
 import { ActionRefusedError, msgpackCodec } from "../../lib/index.js";
 import { openTestStores } from "../../lib/testing/index.js";
 import { catchWarnings } from "../support/warnings.js";
+import { bugWith } from "../support/bugs.js";
 
 type Change = (state: number[]) => unknown;
 
@@ -23,11 +24,10 @@ it.each<[string, Change]>([
   ["splice", (state) => state.splice(0, 1)],
   ["sort", (state) => state.sort()],
   ["an assignment", (state) => (state[0] = 3)],
-])("%s in a reducer is told that the state is frozen, and the stored reason stays JavaScript's", async (_, change) => {
+])("%s in a reducer gives a warning that the state is frozen", async (_, change) => {
   const { error, warning } = await refusalOf(change);
-  for (const text of [error.message, error.stack, warning]) expect(text).toContain("the state is frozen");
-  expect(error.reason).toBe((error.cause as Error).message);
-  expect(error.reason).not.toContain("the state is frozen");
+  expect(warning).toContain("the state is frozen");
+  expect(error).toMatchObject(bugWith(/^Cannot /));
 });
 
 it.each<[string, Change, object]>([

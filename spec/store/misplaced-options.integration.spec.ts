@@ -1,5 +1,6 @@
 import { firstValueFrom } from "rxjs";
-import { ConfigError } from "../../lib/index.js";
+import { ConfigError, type Store } from "../../lib/index.js";
+import type { TransactionContext } from "../../lib/open/sqlite/index.js";
 import { openTestDatabases, openTestStores } from "../../lib/testing/index.js";
 
 interface Context {
@@ -84,5 +85,68 @@ describe("options as an argument of a transaction", () => {
     }
     expect(seen).toEqual([]);
     expect([await db.run("pay", key), (await db.dispatch(["pay", 5], key)).value]).toEqual([key, 5]);
+  });
+});
+
+describe("options in the place of an optional parameter", () => {
+  const IGNORING = [
+    "({ user }, filter) => [user, filter?.word]",
+    "({ user }, filter = {}) => [user, [].filter((row) => row.user === filter.word || row.token || row.key)]",
+    "({ user }, { word, ...others }) => user",
+    "({ user }, filter) => [user, { word: '', ...filter }.word]",
+    "({ user }, filter) => ({ ...filter, rows: [user] })",
+    "(...all) => all[0].user",
+  ];
+  const READING = [
+    "(_, filter) => [].filter((row) => row.FIELD === filter.FIELD)",
+    "(_, filter) => [].map(() => { const { FIELD: wanted } = { ...filter }; return wanted; })",
+    "(_, { FIELD }) => []",
+    "(...all) => all[1]['FIELD'].split('ann').filter(Boolean)",
+    "(_, row) => JSON.stringify(row).split('').filter((letter) => letter === '!')",
+  ];
+
+  async function callsOf(source: string, argument: object, options?: object) {
+    const [mine, touch] = [compiled(source), compiled(source)];
+    const add: Loose = (context, ...args) => {
+      (context as unknown as TransactionContext).sql`INSERT INTO calls VALUES (1)`;
+      return touch(context, ...args);
+    };
+    const test = await openTestDatabases({
+      ids: ["a"],
+      migrations: ["CREATE TABLE calls (n)"],
+      transactions: { mine, add },
+      queries: { mine },
+    });
+    const calls = [test.member("a"), await test.connect()].flatMap((store) => [
+      () => store.query("mine", argument, options),
+      () => firstValueFrom(store.follow("mine", argument, options)),
+      () =>
+        (store as Store<unknown, unknown, unknown>).dispatch(["mine", argument], options).then(({ value }) => value),
+    ]);
+    return Object.assign(test, { calls });
+  }
+
+  it.each(IGNORING)("are refused by %s, unless the call has options", async (source) => {
+    for (const argument of [ANN, { token: "s3cret" }, { token: undefined }, { key: "k", timeoutMs: 5 }]) {
+      await using test = await callsOf(source, argument);
+      for (const call of test.calls)
+        await expect(call()).rejects.toThrow(/holds options of the call.*pass \{\} as the options/);
+      await expect(test.member("a").run("add", argument)).rejects.toThrow(ConfigError);
+      expect(await test.member("a").read((sql) => sql`SELECT * FROM calls`)).toEqual([]);
+    }
+    await using test = await callsOf(source, ANN, {});
+    for (const call of test.calls) await expect(call()).resolves.toBeDefined();
+  });
+
+  it.each(READING)("reach %s, which reads them", async (source) => {
+    for (const field of ["user", "token", "key"]) {
+      await using test = await callsOf(source.replaceAll("FIELD", field), { [field]: "ann" });
+      for (const call of test.calls) expect(await call()).toEqual([]);
+    }
+  });
+
+  it("pass if they say neither who calls nor what is a repeat", async () => {
+    await using test = await callsOf("(_, filter) => []", { timeoutMs: 5 });
+    for (const call of test.calls) expect(await call()).toEqual([]);
   });
 });

@@ -1,6 +1,7 @@
-import { msgpackCodec, sessionCodec } from "../../lib/index.js";
+import { msgpackCodec, replicatedMachine, sessionCodec, withSessions } from "../../lib/index.js";
 import { openTestStores } from "../../lib/testing/index.js";
 import { catchWarnings } from "../support/warnings.js";
+import { bugWith } from "../support/bugs.js";
 
 const bare = (fields: object): object => Object.assign(Object.create(null) as object, fields);
 
@@ -39,28 +40,29 @@ describe("an object without a prototype in the state", () => {
   ])("is checked like any other: %s", async (name, problem) => {
     using _warnings = catchWarnings(/RXRAFT_LIKELY_BUG/);
     await using cluster = await open();
-    await expect((await cluster.leader()).dispatch(name)).rejects.toThrow(problem);
+    await expect((await cluster.leader()).dispatch(name)).rejects.toMatchObject(bugWith(problem));
   });
 
   test("stays refused for an action of an earlier release, whose caller was told so", async () => {
     using _warnings = catchWarnings(/RXRAFT_LIKELY_BUG/);
-    await using cluster = await open();
-    const { node } = await cluster.leader();
-    const { index: session } = await node.propose({ type: "openSession", wallTime: 0, format: 2 });
-    const action = { type: "command", session, ackedThrough: 0, wallTime: 0, command: "groups" } as const;
-    const outcomes = [];
-    for (const [at, format] of ([2, 3, 2] as const).entries())
-      outcomes.push((await node.propose({ ...action, sequence: at + 1, format })).value);
+    const machine = withSessions(
+      replicatedMachine((_: unknown, name: string) => STATES[name]?.(), null),
+      { resultCodec: msgpackCodec() },
+    );
+    const action = { type: "command", session: 1, ackedThrough: 0, wallTime: 0, command: "groups" } as const;
+    const actions = ([2, 3, 2] as const).map((format, at) => ({ ...action, sequence: at + 1, format }));
+    const log = [{ type: "openSession", wallTime: 0, format: 2 } as const, ...actions];
+    const [, ...outcomes] = await machine.apply(log.map((command, at) => ({ index: at + 1, term: 1, command })));
     const refused = { value: { ok: false, message: expect.stringMatching(/without a prototype.*rxraft upgrade/) } };
     expect(outcomes).toMatchObject([refused, { value: { ok: true } }, refused]);
   });
 });
 
-test("sessionCodec keeps format 3 of a command, with and without terms", () => {
+test.each([3, 8] as const)("sessionCodec keeps format %i of a command, with and without terms", (format) => {
   const codec = sessionCodec(msgpackCodec<string>());
   const action = { type: "command", session: 1, sequence: 1, ackedThrough: 0, wallTime: 0, command: "x" } as const;
   for (const terms of [{}, { terms: { user: "ann" } }]) {
-    const command = { ...action, format: 3, ...terms } as const;
+    const command = { ...action, format, ...terms } as const;
     expect(codec.decode(codec.encode(command))).toEqual(command);
   }
 });

@@ -4,6 +4,7 @@
  */
 import { isEqual } from "../../base/codec/patch.js";
 import { kindOf } from "../../base/codec/plain-data.js";
+import type { Key } from "../../base/codec/rows.js";
 import { fieldsOf } from "../../base/fields.js";
 import { withKind } from "../exceptions.js";
 import { Table } from "../table/table.js";
@@ -94,9 +95,12 @@ class StandIns {
   }
 
   private ofTable(table: Table<unknown>): Table<unknown> {
-    const entries: Table<unknown>["entries"] = (range) =>
-      Iterator.from(table.entries(range)).map(([key, row]) => [key, this.of(row)]);
+    const entries: Table<unknown>["entries"] = (range) => this.ofRows(table.entries(range));
     const get: Table<unknown>["get"] = (key) => this.of(table.get(key));
     return Object.assign(Object.create(table) as Table<unknown>, { get, entries, [Symbol.iterator]: entries });
+  }
+
+  private *ofRows(rows: Iterable<[Key, unknown]>): IterableIterator<[Key, unknown]> {
+    for (const [key, row] of rows) yield [key, this.of(row)];
   }
 }

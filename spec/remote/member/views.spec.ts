@@ -1,5 +1,6 @@
 import { StoreCluster, type Words } from "../../support/store-cluster.js";
 import { catchWarnings } from "../../support/warnings.js";
+import { UNEXPECTED } from "../../support/bugs.js";
 
 describe("a client gets a view", () => {
   test("of more than a million values, if it is within maxViewBytes", async () => {
@@ -10,11 +11,12 @@ describe("a client gets a view", () => {
   });
 
   test("that wraps the deepest state that a store takes", async () => {
-    using _warnings = catchWarnings(/RXRAFT_LIKELY_BUG/);
+    using warnings = catchWarnings(/RXRAFT_LIKELY_BUG/);
     const nested = (depth: number): Words => (depth === 1 ? [] : ([nested(depth - 1)] as never));
     const cluster = await StoreCluster.started({ reducer: (_, depth) => nested(Number(depth)) });
     const { store } = await cluster.connect({ grant: { user: "ann", allow: true, view: (all) => ({ all }) } });
-    await expect(cluster.run(store.dispatch("65"))).rejects.toThrow("nested deeper than 64");
+    await expect(cluster.run(store.dispatch("65"))).rejects.toThrow(UNEXPECTED);
+    expect(warnings[0]).toContain("nested deeper than 64");
     await cluster.run(store.dispatch("64"));
     expect([store.state.value, await cluster.run(store.read())]).toEqual([{ all: nested(64) }, { all: nested(64) }]);
   });

@@ -2,6 +2,7 @@ import { ConfigError, TimeoutError } from "rxraft";
 import { firstValueFrom, take, toArray } from "rxjs";
 import { long } from "../../support/long.js";
 import { type Program, RolloutCluster } from "../../support/rollout-cluster.js";
+import { bugWith } from "../../support/bugs.js";
 
 interface Old {
   readonly todos: readonly string[];
@@ -324,7 +325,7 @@ describe("several migrations", () => {
       reducer: (state: New, action: Action) =>
         action.type === "tag" ? reducer(state, action) : before(state as never, action),
     });
-    await expect(cluster.dispatch(TAG)).rejects.toThrow("not iterable");
+    await expect(cluster.dispatch(TAG)).rejects.toMatchObject(bugWith("not iterable"));
     await cluster.start("a", NEW);
     await cluster.dispatch(TAG);
     expect(cluster.states).toEqual([migrated(["milk"], ["urgent"])]);

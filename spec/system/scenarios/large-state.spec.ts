@@ -3,6 +3,15 @@ import { long } from "../../support/long.js";
 import { ManualClock } from "../../support/manual-clock.js";
 import { catchWarnings } from "../../support/warnings.js";
 
+/** Tells of each read of a field. A state may have no getter. */
+const counting = <T extends object>(fields: T, onRead: () => void): T =>
+  new Proxy(fields, {
+    get(target, key) {
+      if (Object.hasOwn(target, key)) onRead();
+      return Reflect.get(target, key) as unknown;
+    },
+  });
+
 long(it)("S103 a state of more than a million values gets a snapshot, and actions go on meanwhile", async () => {
   type Rows = readonly (readonly number[])[];
   const disk = new MemoryDisk();
@@ -39,12 +48,7 @@ long(it)("S103 a state of more than a million values gets a snapshot, and action
 
 it("S103 each slice of a snapshot reads only a small part of the state", async () => {
   let reads = 0;
-  const state = Array.from({ length: 10_000 }, () => ({
-    get text() {
-      reads += 1;
-      return "x".repeat(100);
-    },
-  }));
+  const state = Array.from({ length: 10_000 }, () => counting({ text: "x".repeat(100) }, () => (reads += 1)));
   const machine = replicatedMachine(() => state, state);
   const counts: number[] = [];
   reads = 0;
@@ -58,12 +62,7 @@ it("S103 each slice of a snapshot reads only a small part of the state", async (
 
 it("a part that the state contains many times is not checked each time", async () => {
   let reads = 0;
-  const leaf = {
-    get value() {
-      reads += 1;
-      return 1;
-    },
-  };
+  const leaf = counting({ value: 1 }, () => (reads += 1));
   const machine = replicatedMachine<unknown, null>((state) => [state, state], leaf);
   await machine.apply(Array.from({ length: 16 }, (_, i) => ({ index: i + 1, term: 1, command: null })));
   expect(reads).toBe(17);
