@@ -123,9 +123,12 @@ export class SqliteStore<T extends AnyTransactions = DatabaseTransactions, Q = N
   override dispatch(action: ActionOf<T>, options?: DispatchOptions & UserOptions): Promise<Dispatched<ResultOf<T>>> {
     return this.node.internals.calls.count("write", async () => {
       const { program } = this.sqlite;
-      const hasOptions = options !== undefined;
-      newCallOf(program, action, "", hasOptions); // only an action may pass, never a ready-made entry
-      return this.submit(action, options, (copy, user) => Object.assign(callOf(program, copy, user), { hasOptions }));
+      // Only an action may pass, never a ready-made entry.
+      const { mustReadOptions } = newCallOf(program, action, "", options !== undefined);
+      return this.submit(action, options, (copy, user) => {
+        if (mustReadOptions) return { ...callOf(program, copy), mustReadOptions };
+        return user === "" ? copy : callOf(program, copy, user);
+      });
     });
   }
 

@@ -41,7 +41,7 @@ export function withKind<E extends Error>(error: E, kind: "limit" | "bug"): E {
   return Object.defineProperty(error, KIND, { value: kind, configurable: true });
 }
 
-/** The text that callers, events and pipes get for a bug. A full table of keys keeps 70 characters of it. */
+/** The text that callers, events and pipes get for a bug. */
 export function unexpectedAt(index: LogIndex): string {
   return `unexpected error at entry ${index}; the member's log has the reason`;
 }

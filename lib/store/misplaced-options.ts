@@ -46,6 +46,11 @@ export function refuseMisplacedOptions(callee: Callee, args: readonly unknown[])
     throw refusalOf(callee, keys, `only what the ${callee.kind} has a parameter for`);
 }
 
+/** True if the last argument looks like the options of a call. */
+export function endsWithOptions(args: readonly unknown[]): boolean {
+  return isOptions(args.at(-1));
+}
+
 /**
  * Runs a call that has no options, and refuses its result if it has ignored those in its last argument.
  * @param run calls the function with these arguments. It must have no effect if this function throws.

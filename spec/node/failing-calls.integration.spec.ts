@@ -216,7 +216,7 @@ describe("it is not listed for", () => {
 
   test("refusals by the application, and waits for a lock", async () => {
     const reducer = (): number => {
-      throw new RangeError("out of stock");
+      throw new Error("out of stock");
     };
     await using cluster = await openTestStores({ reducer, initial: 0, node: TIMEOUTS });
     const store = cluster.member("a");

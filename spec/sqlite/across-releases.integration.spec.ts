@@ -5,6 +5,7 @@ import { ActionRefusedError } from "../../lib/index.js";
 import { openDatabase, type Sql, TransactionRefusedError } from "../../lib/open/sqlite/index.js";
 import { long } from "../support/long.js";
 import { clusters, type Context } from "./members.js";
+import { bugWith } from "../support/bugs.js";
 
 const ITEMS = "CREATE TABLE items (price); INSERT INTO items VALUES (5)";
 const prices = (sql: Sql) => sql<{ price: number }>`SELECT price FROM items`.map(({ price }) => price);
@@ -110,6 +111,7 @@ describe("a database across releases", () => {
     const error = await db.run("wrong").catch((thrown: unknown) => thrown);
     expect(error).toBeInstanceOf(TransactionRefusedError);
     expect(error).toBeInstanceOf(ActionRefusedError);
-    expect(error).toMatchObject({ reason: "no such column: colour", cause: { code: "SQLITE_ERROR" } });
+    expect(error).toMatchObject(bugWith("no such column: colour"));
+    expect(error).toHaveProperty("cause.code", "SQLITE_ERROR");
   });
 });

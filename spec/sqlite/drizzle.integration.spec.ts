@@ -7,6 +7,7 @@ import { openDatabase, TransactionRefusedError } from "../../lib/open/sqlite/ind
 import { long } from "../support/long.js";
 import * as schema from "./library/schema.js";
 import { clusters, type Members } from "./members.js";
+import { bugWith } from "../support/bugs.js";
 
 type Orm = BetterSQLite3Database<typeof schema>;
 type Code = (orm: Orm) => unknown;
@@ -144,7 +145,7 @@ describe("Drizzle", () => {
       return code(orm);
     });
     await expect(refused).rejects.toThrow(TransactionRefusedError);
-    await expect(refused).rejects.toThrow(advice);
+    await expect(refused).rejects.toMatchObject(bugWith(advice));
     expect(await read(names)).toEqual([]);
   });
 
@@ -162,7 +163,7 @@ describe("Drizzle", () => {
     const { write, read } = await open(members);
     const titles: Code = (orm) => orm.select({ name: books.name }).from(books).all();
     expect(await read(titles)).toEqual([{ name: "Emma" }]);
-    await expect(write((orm) => addAuthor(orm, null as never))).rejects.toThrow("NOT NULL");
+    await expect(write((orm) => addAuthor(orm, null as never))).rejects.toMatchObject(bugWith("NOT NULL"));
     await write((orm) => orm.delete(authors).run());
     expect(await read(titles)).toEqual([]);
   });

@@ -24,7 +24,7 @@ const BUGS: Record<string, (row: string) => unknown> = {
   locale: (row) => (1).toLocaleString(row),
   zone: (row) => new Date(0).toLocaleString("en", { timeZone: row }),
   pattern: (row) => new RegExp(`(${row}`),
-  encoding: (row) => Buffer.from("").toString(row as never),
+  encoding: (row) => Buffer.from("a").toString(row as never),
   assertion: (row) => assert.strictEqual(row, "another"),
   file: (row) => process.getBuiltinModule("node:fs").readFileSync(`/${row}`),
   clone: (row) => structuredClone(Symbol(row)),

@@ -14,7 +14,7 @@ const IDS = ["a", "b", "c"];
 
 /** Appends a word to the list, so that a word that is reduced twice appears twice. Refuses an empty word. */
 function collect(words: readonly string[], word: string): readonly string[] {
-  if (word === "") throw new RangeError("no word");
+  if (word === "") throw new Error("no word");
   return [...words, word];
 }
 

@@ -16,7 +16,7 @@ const IDS = ["a", "b", "c"];
 
 /** Adds two numbers. Refuses a sum below zero. */
 function add(sum: number, by: number): number {
-  if (sum + by < 0) throw new RangeError(`${sum} + ${by} is below zero`);
+  if (sum + by < 0) throw new Error(`${sum} + ${by} is below zero`);
   return sum + by;
 }
 

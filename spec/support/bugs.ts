@@ -6,3 +6,9 @@ export function bugWith(text: string | RegExp): object {
   const message: unknown = typeof text === "string" ? expect.stringContaining(text) : expect.stringMatching(text);
   return { message: expect.stringMatching(UNEXPECTED) as unknown, cause: { message } };
 }
+
+/** The real text of a member's refusal, whether or not it is that of a bug. */
+export function realTextOf(error: unknown): string {
+  const { message, cause } = error as Error;
+  return UNEXPECTED.test(message) ? (cause as Error).message : message;
+}

@@ -12,22 +12,22 @@ import { hideWordingFromTranscripts } from "../support/without-wording.js";
  * or an optimization changes the digest, find the cause first. The wording of messages is no part of it.
  */
 const PINNED: readonly (SimulationOptions & { readonly digest: string; readonly committed: number })[] = [
-  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "d73cb969305a8d6b", committed: 117 },
+  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "a9b89fc2f554cdfd", committed: 117 },
   {
     seed: 12,
     turns: 500,
     plan: { workload: "key-value", faults: FAULT_NAMES, faultGapMs: [0, 60] },
-    digest: "777c7a9118635bed",
+    digest: "9943c7cec97a1e80",
     committed: 74,
   },
   {
     seed: 16,
     turns: 500,
     plan: { workload: "key-value", roamingClients: 3 },
-    digest: "2ef123e01768901e",
+    digest: "6fc919c45c0bf71e",
     committed: 43,
   },
-  { seed: 18, nodes: 3, turns: 300, plan: { workload: "store" }, digest: "23a6ed1cf1840963", committed: 80 },
+  { seed: 18, nodes: 3, turns: 300, plan: { workload: "store" }, digest: "108cc351d94c012d", committed: 80 },
 ];
 
 beforeEach(hideWordingFromTranscripts);

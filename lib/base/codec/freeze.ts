@@ -89,7 +89,7 @@ function checkDate(date: Date, walk: Walk): void {
   if (classOf(date) !== "Date" && Object.getPrototypeOf(date) !== Date.prototype)
     return refuse(date, problemOf(date), walk);
   if (walk.tolerated?.name === "answer") return; // the application may still change it
-  requireNothingHidden(date, [], walk);
+  if (!isLenient() && Object.keys(date).length > 0) throw notPlainData(walk.path, "is a Date with further properties");
   if (Object.isExtensible(date)) freezeDate(date);
   else walk.tolerated?.onFixedDate?.();
 }
@@ -103,7 +103,7 @@ function requireNothingHidden(value: object, keys: readonly string[] | null, { p
     throw notPlainData(path, "is an array with further properties (copy it with [...array])");
   if (keys === null) return;
   if (Object.getOwnPropertyNames(value).length > keys.length)
-    throw notPlainData(path, "has a property that is not enumerable, or that no Date has");
+    throw notPlainData(path, "has a property that is not enumerable");
   for (const key of keys)
     if (getterOf.call(value, key) !== undefined) throw notPlainData([...path, key], "is a getter");
 }

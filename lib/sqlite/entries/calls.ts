@@ -9,7 +9,7 @@ import { concatBytes } from "../../base/chunks.js";
 import { fieldsOf, isCount } from "../../base/fields.js";
 import type { Codec } from "../../base/ports.js";
 import { defaultCommandCodec, encodeCommand, msgpackCodec } from "../../base/codec/index.js";
-import { type Callee, refuseMisplacedOptions } from "../../store/misplaced-options.js";
+import { type Callee, endsWithOptions, refuseMisplacedOptions } from "../../store/misplaced-options.js";
 import type { Reduced } from "../../store/reducer/replicated-machine.js";
 import { type EffectEntry, isEffectEntry } from "./effects.js";
 import type { MemberProgram } from "../base/program.js";
@@ -27,8 +27,8 @@ export interface Call {
   readonly seed: string;
   /** Missing for "". */
   readonly user?: string;
-  /** False if the caller has passed no options. See misplaced-options.ts. Such a call is never logged. */
-  readonly hasOptions?: boolean;
+  /** Set if the call has no options, and its last argument looks like them. See misplaced-options.ts. */
+  readonly mustReadOptions?: true;
   /** Lets the leader try a refused migration again. */
   readonly forgetsRefusal?: true;
 }
@@ -60,7 +60,7 @@ export function callOf({ transactions, migrations }: MemberProgram, action: unkn
 export function newCallOf(program: MemberProgram, action: unknown, user: string, hasOptions: boolean): Call {
   const call = callOf(program, action, user);
   refuseMisplacedOptions(calleeOf(program, call.name as string), call.args);
-  return Object.assign(call, { hasOptions });
+  return !hasOptions && endsWithOptions(call.args) ? { ...call, mustReadOptions: true } : call;
 }
 
 export function calleeOf({ transactions }: MemberProgram, name: string): Callee {

@@ -69,11 +69,18 @@ class StandIns {
   private readonly made = new Map<unknown, unknown>();
 
   of<T>(value: T): T {
-    const kind = kindOf(value);
-    if (kind !== "array" && kind !== "object" && !(value instanceof Table)) return value;
-    if (!this.made.has(value))
-      this.made.set(value, value instanceof Table ? this.ofTable(value) : this.ofContainer(value as object));
+    if (typeof value !== "object" || value === null) return value;
+    if (!this.made.has(value)) this.made.set(value, this.newOf(value));
     return this.made.get(value) as T;
+  }
+
+  /** A reducer can change bytes in place, and in an old entry a date too. That must not happen twice. */
+  private newOf(value: object): object {
+    if (value instanceof Table) return this.ofTable(value as Table<unknown>);
+    const kind = kindOf(value);
+    if (kind === "bytes") return Uint8Array.prototype.slice.call(value);
+    if (kind === "date") return new Date(value as Date);
+    return kind === null ? value : this.ofContainer(value);
   }
 
   /** The target is a copy, because the proxy of a frozen object must return its very children. */
@@ -84,7 +91,12 @@ class StandIns {
       return true;
     };
     const proxy: object = new Proxy(Array.isArray(container) ? [...(container as unknown[])] : { ...container }, {
-      get: (copy, key) => this.of<unknown>(Reflect.get(copy, key)),
+      get: (copy, key) =>
+        Object.hasOwn(copy, key) ? this.of<unknown>(Reflect.get(copy, key)) : (Reflect.get(copy, key) as unknown),
+      getOwnPropertyDescriptor: (copy, key) => {
+        const descriptor = Reflect.getOwnPropertyDescriptor(copy, key);
+        return descriptor && { ...descriptor, value: this.of<unknown>(descriptor.value) };
+      },
       set: (copy, key, value, receiver) =>
         write(receiver === proxy && !Object.is(value, this.of<unknown>(Reflect.get(copy, key)))),
       deleteProperty: (copy, key) => write(Object.hasOwn(copy, key)),

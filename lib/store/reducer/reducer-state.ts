@@ -180,8 +180,9 @@ export class ReducerState<S, A> {
 
   private rerunOf({ command, entryContext, index }: StoreEntry<A>, version: number): (state: S) => S {
     const reducer = this.reducerOf(version);
-    if (this.options.context !== true || entryContext === undefined) return (state) => reducer(state, command);
-    return (state) => reducer(state, command, this.contexts.inert(entryContext, index));
+    const action = copyOf(command); // the reducer may change it
+    if (this.options.context !== true || entryContext === undefined) return (state) => reducer(state, copyOf(action));
+    return (state) => reducer(state, copyOf(action), this.contexts.inert(entryContext, index));
   }
 
   private reducerOf(version: number): AnyReducer<S, A> {
@@ -209,13 +210,12 @@ export class ReducerState<S, A> {
   private nextState(action: StoreEntry<A>, version: number, payer?: string): S {
     const { onReduced } = this.options;
     if (onReduced === undefined || !this.isFrozenFor(action)) return this.invoke(action, version, payer);
-    const original = { ...action, command: copyOf(action.command) }; // the reducer may change the action
-    const rerun = (state: S): S => this.rerunOf({ ...original, command: copyOf(original.command) }, version)(state);
+    const rerun = this.rerunOf(action, version);
     let next: S | undefined;
     try {
       return (next = this.invoke(action, version, payer));
     } finally {
-      onReduced({ action: original, previous: this.state, next, rerun });
+      onReduced({ action, previous: this.state, next, rerun });
     }
   }
 

@@ -1,4 +1,5 @@
 import { digestOf } from "../../base/codec/digest.js";
+import { isEqual } from "../../base/codec/patch.js";
 import type { Pattern } from "../../base/codec/path.js";
 import { lostWriteOf } from "../../store/reducer/lost-writes.js";
 import type { ReducerRun } from "../../store/reducer/reducer-state.js";
@@ -25,19 +26,23 @@ export class Reruns {
 
   /** The rerun on the real state tells that from an impure reducer, which the comparison of the members reports. */
   #dependsOnIdentity({ previous, next, rerun }: ReducerRun): boolean {
-    const restored = this.#restored(previous);
-    if (restored === null) return false;
+    const bytes = this.#encoded(previous);
+    if (bytes === null) return false;
+    const restored = this.#form.decode(bytes);
     const outcome = this.#outcomeOf(() => next);
-    return this.#outcomeOf(() => rerun(restored)) !== outcome && this.#outcomeOf(() => rerun(previous)) === outcome;
+    if (this.#outcomeOf(() => rerun(restored)) === outcome) return false;
+    // A reducer that changes bytes in place must not get the real state again.
+    const isUnchanged = isEqual(this.#form.encode(restored, Infinity, true), bytes, 0);
+    return isUnchanged && this.#outcomeOf(() => rerun(previous)) === outcome;
   }
 
   /** Null if the test has copied too much lately. */
-  #restored(state: unknown): unknown {
+  #encoded(state: unknown): Uint8Array | null {
     this.#credit = Math.min(COPIED_BYTES.first, this.#credit + COPIED_BYTES.perAction);
     if (this.#credit <= 0) return null;
     const bytes = this.#form.encode(state, COPIED_BYTES.first, true);
     this.#credit -= bytes?.length ?? 2 * COPIED_BYTES.first;
-    return bytes && this.#form.decode(bytes);
+    return bytes;
   }
 
   /** The digest of the next state; null if the action is refused. */

@@ -65,7 +65,8 @@ function shiftedTemporal(now: () => number): Replacement[] {
 /** Without an argument, these two format the present. `format` is a getter that returns a bound function. */
 function shiftedIntl(now: () => number): Replacement[] {
   type Format = (this: Intl.DateTimeFormat, time: unknown) => unknown;
-  const { prototype } = Intl.DateTimeFormat;
+  let { prototype } = Intl.DateTimeFormat;
+  while (!Object.hasOwn(prototype, "format")) prototype = Object.getPrototypeOf(prototype) as typeof prototype; // fake timers
   const originals = Object.create(null, Object.getOwnPropertyDescriptors(prototype)) as object;
   const format = function (this: Intl.DateTimeFormat): unknown {
     const bound = Reflect.get(originals, "format", this) as Format;

@@ -27,6 +27,7 @@ import { replicatedMachine } from "../../../lib/store/reducer/replicated-machine
 import { MemoryNetwork } from "../../../lib/node/transport/memory.js";
 import { envelope, filesIn, oldDirectory, scratch, unpack } from "./old-directory.js";
 import { catchWarnings } from "../../support/warnings.js";
+import { bugWith } from "../../support/bugs.js";
 
 const PATIENT = { timeoutMs: 60_000 };
 const FAST = { electionTimeoutMinMs: 100, electionTimeoutMaxMs: 200, heartbeatIntervalMs: 20 };
@@ -124,7 +125,7 @@ describe("a directory of version 2", () => {
     const reducer = (list: unknown[], hex: string): unknown[] => (list.push(Buffer.from(hex, "hex")), list);
     const node = adapters(await oldDirectory([plain("c0"), plain("ff")]));
     const store = kept(await openReplicated({ initial: [], reducer, node }));
-    await expect(store.dispatch("ee", PATIENT)).rejects.toThrow("not extensible");
+    await expect(store.dispatch("ee", PATIENT)).rejects.toMatchObject(bugWith("not extensible"));
     expect(await stateOf(store)).toEqual([Buffer.of(0xc0), Buffer.of(0xff)]);
   });
 

@@ -142,10 +142,10 @@ describe("the commits of openDatabase", () => {
   it("end a savepoint that a transaction has left open, so that no later one rolls back to it", () => {
     member.run("execute", "SAVEPOINT forgotten");
     member.run("add", "three");
-    expect(member.run("execute", "ROLLBACK TO forgotten")).toEqual({
-      ok: false,
-      message: "no such savepoint: forgotten",
-    });
+    const { error } = member.machine.rehearse(0, 4 << 20, (trial) =>
+      trial.call(["execute", "ROLLBACK TO forgotten"], { user: "", payer: "", client: null }),
+    );
+    expect(error).toHaveProperty("message", "no such savepoint: forgotten");
     expect(member.machine.query(texts)).toEqual([...ACKNOWLEDGED, "three"]);
   });
 

@@ -9,6 +9,7 @@ import { unpack } from "../../support/tar.js";
 import { notes, PROGRAM } from "../example-0.1.0/program.js";
 import { clusters } from "../members.js";
 import { scratchDirectories } from "../support.js";
+import { bugWith } from "../../support/bugs.js";
 
 describe("the data of the SQLite example of rxraft 0.1.0", () => {
   const [cluster, emptyDirectory] = [clusters(), scratchDirectories()];
@@ -34,7 +35,7 @@ describe("the data of the SQLite example of rxraft 0.1.0", () => {
       await db.run("insist", "three");
       const starred = db.run("starNew", "four");
       await expect(starred).rejects.toThrow(TransactionRefusedError);
-      await expect(starred).rejects.toThrow("last_insert_rowid() differs");
+      await expect(starred).rejects.toMatchObject(bugWith("last_insert_rowid() differs"));
       await db.run("stamp");
       const written = await db.read(notes);
       expect(written.at(-1)).toMatchObject({ text: "three", at: expect.stringMatching(/^\d{4}-/) });

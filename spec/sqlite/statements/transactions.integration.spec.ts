@@ -4,6 +4,7 @@ import { defined } from "../../support/defined.js";
 import { texts } from "../databases.js";
 import { clusters, type Context } from "../members.js";
 import { insertOddValues, ODD_VALUES, storedValues } from "../odd-values.js";
+import { bugWith, realTextOf } from "../../support/bugs.js";
 
 const SCHEMA = `
   CREATE TABLE notes (id INTEGER PRIMARY KEY, text TEXT UNIQUE, at);
@@ -68,7 +69,7 @@ describe("a transaction", () => {
       "": "can't begin with nothing",
     };
     for (const [text, reason] of Object.entries(refused)) {
-      const outcome = await call((sql) => [sql`DELETE FROM notes`, raw(sql, text)]).catch(String);
+      const outcome = await call((sql) => [sql`DELETE FROM notes`, raw(sql, text)]).catch(realTextOf);
       expect([text, outcome]).toEqual([text, expect.stringContaining(reason)]);
     }
     expect(await db.read((sql) => sql`SELECT text FROM notes WHERE text LIKE 'FIRST'`)).toEqual([{ text: "first" }]);
@@ -84,7 +85,7 @@ describe("a transaction", () => {
       [(sql) => Promise.resolve().then(() => sql`DELETE FROM notes`), /Promise/],
       [(sql) => sql("DELETE FROM notes" as never), /sql is a tag/],
     ];
-    for (const [code, reason] of refused) await expect(call(code)).rejects.toThrow(reason);
+    for (const [code, reason] of refused) await expect(call(code)).rejects.toMatchObject(bugWith(reason));
     expect(() => defined(kept)`DELETE FROM notes`).toThrow("the transaction has returned");
     expect(await db.read(texts)).toEqual(["first"]);
   });
@@ -163,7 +164,8 @@ describe("a transaction", () => {
     await call((sql) => sql`INSERT INTO words (rowid, text) VALUES (1, 'other words')`);
     await call(unindex);
     for await (const _ of (await db.node.exportSnapshot()).chunks);
-    expect([db.metrics.value.runningState, cluster.warnings]).toEqual(["running", []]);
+    expect(db.metrics.value.runningState).toBe("running");
+    expect(cluster.warnings).toEqual([expect.stringMatching(/^RXRAFT_LIKELY_BUG/)]);
   });
 
   it("is not disturbed by a query that tries to write or to begin one", async () => {

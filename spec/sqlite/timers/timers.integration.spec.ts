@@ -7,6 +7,7 @@ import { long } from "../../support/long.js";
 import { recorded } from "../../support/recorded.js";
 import { clusters } from "../members.js";
 import { add, execute, NOTES, texts } from "../databases.js";
+import { bugWith } from "../../support/bugs.js";
 
 type Action = readonly [string, ...unknown[]];
 
@@ -156,7 +157,7 @@ describe("the timers of openDatabase", () => {
   it("refuse an unknown transaction, and more than their room", async () => {
     await using test = await openTestDatabases({ ...PROGRAM, ids: ["a"] });
     const db = test.member("a");
-    await expect(db.run("plan", "t", 1, ["ad", "typo"])).rejects.toThrow('name is "ad"');
+    await expect(db.run("plan", "t", 1, ["ad", "typo"])).rejects.toMatchObject(bugWith('name is "ad"'));
     const limit = jest.replaceProperty(DATABASE_TIMER_BYTES, "all", 1_000);
     const outcomes = await Promise.allSettled(["1", "2", "3"].map((name) => db.run("plan", name, 60_000, ["add", ""])));
     limit.restore();

@@ -160,7 +160,10 @@ describe("a wrong `up`", () => {
     await cluster.settle();
     expect(cluster.states[2]).toEqual(CENTS);
     expect(cluster.eventsOf("MigrationFailed")).toMatchObject([{ nodeId: "c", reason: "threw" }]);
-    expect(cluster.warnings).toEqual([expect.stringContaining("c shows an old `state`")]);
+    expect(cluster.warnings).toEqual([
+      expect.stringMatching(/up seems to have a bug[^]*SyntaxError/),
+      expect.stringContaining("c shows an old `state`"),
+    ]);
   });
 
   it("can be corrected without an alarm, also with `comparable` and `strict`", async () => {

@@ -251,6 +251,15 @@ describe("a reducer without 'use strict'", () => {
     await expect(cluster.member("a").dispatch({ type: "add" })).rejects.toThrow(ActionRefusedError);
   });
 
+  it.each([{}, STRICT])("changes bytes in place only once, with %j", async (node) => {
+    const reducer = sloppy("(state) => { state.bytes[0] += 1; state.rows.get(1)[0] += 1; return state; }");
+    const initial = { bytes: Uint8Array.of(0), rows: new Table([[1, Uint8Array.of(0)]]) };
+    await using cluster = await openTestStores({ ids: ["a"], initial, reducer, node });
+    await cluster.member("a").dispatch(null);
+    const { bytes, rows } = cluster.member("a").state.value as typeof initial;
+    expect([bytes[0], rows.get(1)?.[0]]).toEqual([1, 1]);
+  });
+
   it("sets no timer twice, and draws the same random numbers, when it runs again", async () => {
     const drawn: number[] = [];
     const reducer = (state: object, action: string, { at, now, random }: ReducerContext<string>) => {

@@ -112,8 +112,9 @@ describe("the timers that wait during a migration", () => {
     await cluster.rollOut(inCents(timers));
     await cluster.settle();
     expect(cluster.eventsOf("MigrationFailed")).toMatchObject([
-      { reason: "threw", message: expect.stringMatching(`migrations.1.timers has failed: .*${text}`) },
+      { reason: "threw", message: expect.stringContaining("migrations.1.timers has failed") },
     ]);
+    expect(cluster.warnings).toContainEqual(expect.stringContaining(text));
     expect(cluster.eventsOf("StateMigrated")).toEqual([]);
   });
 

@@ -328,12 +328,12 @@ describe("the snapshot of a machine with sessions", () => {
     const [table] = await machine.snapshot();
     const whole = table ?? new Uint8Array();
     const newer = whole.slice();
-    newer[7] = 10;
+    newer[7] = 11;
     const restore = (bytes: Uint8Array): Promise<void> => machine.machine.restore(streamOf([bytes]));
     await expect(restore(new TextEncoder().encode("a list of words, without sessions"))).rejects.toThrow(
       "the snapshot has no session table",
     );
-    await expect(restore(newer)).rejects.toThrow("version 10, but this build reads up to version 9");
+    await expect(restore(newer)).rejects.toThrow("version 11, but this build reads up to version 10");
     await expect(restore(whole.slice(0, -1))).rejects.toThrow("truncated");
     await expect(restore(new Uint8Array())).rejects.toThrow("truncated");
     expect(await machine.applyOne(word(1, 1, "a"))).toEqual(applied(2, 1));

@@ -1,5 +1,6 @@
 import { ActionRefusedError, EncodingError, ResultLostError, Table } from "rxraft";
 import { type Program, RolloutCluster } from "../../support/rollout-cluster.js";
+import { bugWith } from "../../support/bugs.js";
 
 interface Todo {
   readonly user: string;
@@ -77,7 +78,7 @@ describe("a Table in a store", () => {
     ["a spread", ({ todos }) => ({ todos: { ...todos, more: 1 } })],
   ])("keeps its rows if a reducer copies it with %s", async (_, reducer) => {
     const cluster = await RolloutCluster.started({ ...PROGRAM, reducer }, {}, ["a"]);
-    await expect(cluster.dispatch(1)).rejects.toThrow("Table");
+    await expect(cluster.dispatch(1)).rejects.toMatchObject(bugWith("Table"));
     expect(usersOn(cluster)).toEqual([["nobody"]]);
   });
 

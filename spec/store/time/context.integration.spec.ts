@@ -5,6 +5,7 @@ import { defined } from "../../support/defined.js";
 import { StoreCluster } from "../../support/store-cluster.js";
 import { HOUR_MS, started, timer } from "./support.js";
 import { catchWarnings } from "../../support/warnings.js";
+import { bugWith } from "../../support/bugs.js";
 
 describe("the context of a reducer", () => {
   test("is passed only with `context: true`, so that `Math.max` stays a reducer", async () => {
@@ -101,7 +102,7 @@ describe("the context of a reducer", () => {
     });
     const dispatching = cluster.member("a").dispatch(null);
     await expect(dispatching).rejects.toThrow(ActionRefusedError);
-    await expect(dispatching).rejects.toThrow(message);
+    await expect(dispatching).rejects.toMatchObject(bugWith(message));
   });
 });
 

@@ -99,7 +99,7 @@ export const STORE_MUTANTS: readonly Mutant[] = [
   {
     name: "repeats an action in a new session, although it may have taken effect in the old one",
     file: "lib/remote/client/remote-actions.ts",
-    edits: [["if (isUncertain && conditions.key === undefined)", "if (false)"]],
+    edits: [["if (isUncertain && action.key === undefined)", "if (false)"]],
     circumstances: {
       ...STORES,
       plan: {

@@ -9,6 +9,7 @@ import { earlierDisks, earlierMembers } from "../../support/earlier-members.js";
 import { type Program, RolloutCluster } from "../../support/rollout-cluster.js";
 import type { Cases } from "./case.js";
 import { catchWarnings } from "../../support/warnings.js";
+import { bugWith } from "../../support/bugs.js";
 
 /** Few heartbeats let minutes pass quickly. */
 const CALM = { heartbeatIntervalMs: 400, electionTimeoutMinMs: 1_500, electionTimeoutMaxMs: 2_500 };
@@ -134,7 +135,7 @@ export const STATE_CASES: Cases<typeof STATE_PROBLEMS> = {
       migrations,
       transactions: { bill: ({ sql }) => void sql`INSERT INTO bills (due) VALUES ('2030-01-01')` },
     });
-    await expect(databases.member("a").run("bill")).rejects.toThrow(/now/);
+    await expect(databases.member("a").run("bill")).rejects.toMatchObject(bugWith(/now/));
     for (const id of "abc") await databases.restart(id);
     await databases.advance(5_000);
     await sees(databases.members, "cluster");

@@ -15,6 +15,7 @@ import { defined } from "../../support/defined.js";
 import { ManualClock } from "../../support/manual-clock.js";
 import { outcomeOf } from "../../support/memory-cluster.js";
 import { catchWarnings } from "../../support/warnings.js";
+import { bugWith } from "../../support/bugs.js";
 
 type Settings = Partial<Omit<OpenReplicatedOptions<string, string>, "node">>;
 
@@ -199,6 +200,6 @@ it.each([
   for (const id of IDS) await start(id, { initial: "kept", reducer: () => result() as string });
   const dispatched = during(store("a").dispatch("x"));
   await expect(dispatched).rejects.toThrow(ActionRefusedError);
-  await expect(dispatched).rejects.toThrow(`it returned ${text}`);
+  await expect(dispatched).rejects.toMatchObject(bugWith(`it returned ${text}`));
   expect(states()).toEqual(IDS.map(() => "kept"));
 });

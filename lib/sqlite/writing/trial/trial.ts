@@ -124,8 +124,8 @@ export class Trial {
   }
 
   /** @throws {StorageError | StorageFullError | CommandTooLargeError | MisplacedOptionsError} */
-  call(action: readonly unknown[], caller: Caller, hasOptions?: boolean): Tried {
-    const tried = this.record(action, (recording) => this.run(recording, action, caller, hasOptions));
+  call(action: readonly unknown[], caller: Caller, mustReadOptions = false): Tried {
+    const tried = this.record(action, (recording) => this.run(recording, action, caller, mustReadOptions));
     if (tried.error instanceof MisplacedOptionsError) throw tried.error;
     return tried;
   }
@@ -293,7 +293,12 @@ export class Trial {
     this.needingSavepoint.add(name);
   }
 
-  private run(recording: Recording, [name, ...args]: readonly unknown[], caller: Caller, hasOptions = true): unknown {
+  private run(
+    recording: Recording,
+    [name, ...args]: readonly unknown[],
+    caller: Caller,
+    mustReadOptions = false,
+  ): unknown {
     const { user, client, payer } = caller;
     const { program, access, keepsBuffers } = this.place;
     const encode = (action: unknown): Uint8Array => {
@@ -318,7 +323,7 @@ export class Trial {
       };
       const callee = calleeOf(program, name as string);
       const call = (copy: readonly unknown[]): unknown => requireFinished(invoke(callee.handler, context, copy));
-      return hasOptions ? call(copyOfArguments(args)) : requiringOptionsRead(callee, copyOfArguments(args), call);
+      return mustReadOptions ? requiringOptionsRead(callee, copyOfArguments(args), call) : call(copyOfArguments(args));
     });
   }
 
