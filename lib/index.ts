@@ -42,7 +42,8 @@ export { proposeTo, type Proposed, type Proposer, type ProposeToOptions } from "
 export type { LockOptions } from "./store/coordination/lock.js";
 export type { Job } from "./store/jobs/job-runner.js";
 export type { JobOptions } from "./store/jobs/job-settings.js";
-export type { JobContext } from "./store/jobs/while-leader.js";
+export type { AsyncJobValue } from "./store/jobs/job-result.js";
+export type { JobContext, LeaderOptions } from "./store/jobs/while-leader.js";
 export type { ActiveLeadership } from "./events/leadership.js";
 export type { PipeContext } from "./store/pipes/delivery.js";
 export type { Pipe, PipeOptions } from "./store/pipes/pipe-transitions.js";

@@ -400,8 +400,10 @@ async function parkedAlarms(peers) {
 async function killedGallery(folder, peers, isSql) {
   const live = scratch();
   const store = await openGallery({ id: "a", peers, dataDir: join(live, "a"), ...CALM }, { isSql });
+  let isParked = false;
+  store.events.subscribe(({ type, message }) => (isParked ||= type === "WarningRaised" && message.includes(" waits")));
   const rounds = [await playGalleryRound(store, "c0ffee")];
-  await until("a parked timer", () => store.metrics.value.problems.some(({ code }) => code === "timerWaits"));
+  await until("a parked timer", () => isParked);
   await store.node.compactLog((await store.node.takeSnapshot()).last.index);
   rounds.push(await playGalleryRound(store, "0decaf"));
   for (const { reason } of rounds) assert.match(reason, /^unexpected error at entry/);

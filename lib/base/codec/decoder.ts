@@ -138,6 +138,7 @@ export class Decoder {
     this.#values += 1;
     if (this.#values > this.maxValues) throw this.#malformed(`more than ${this.maxValues} values`);
     if (token >= 0x80 && token < 0xa0) this.#openContainer(token < 0x90, token & 0x0f);
+    else if (token < 0xd4) this.#add(this.#readScalar(token, body, end));
     else if (token >= 0xdc && token < 0xe0) this.#openContainer(token >= 0xde, this.#headerNumber(body));
     else if (token === 0xd4 && this.#bytes[body] === EXTENSION.table) this.#openTable();
     else if (token === 0xd6 && this.#bytes[body] === EXTENSION.laterTable) this.#addLaterTable(body + 1);
@@ -180,7 +181,8 @@ export class Decoder {
   #openContainer(isMap: boolean, count: number): void {
     const depth = (this.#open?.depth ?? 0) + 1;
     if (depth > this.grammar.maxDepth) throw this.#malformed(`nested deeper than ${this.grammar.maxDepth}`);
-    const container = this.#numbered(isMap ? {} : new Array<unknown>(Math.min(count, MAX_PREALLOCATED)));
+    const container = isMap ? {} : new Array<unknown>(Math.min(count, MAX_PREALLOCATED));
+    this.ofState?.objects.add(container);
     if (count === 0) this.#add(this.#closed(container));
     else this.#open = { parent: this.#open, depth, container, count, added: 0, key: null, rows: null, objectCount: 0 };
   }
@@ -213,8 +215,8 @@ export class Decoder {
     }
     this.#result ??= value;
     const later = this.#laterTables.pop();
-    if (later === undefined) this.#isComplete = true;
-    else this.#openRows(null, later.rows, later.size);
+    if (later) this.#openRows(null, later.rows, later.size);
+    else this.#isComplete = true;
   }
 
   /** Once the object has the property, assigning to it no longer sets the prototype. */

@@ -1,7 +1,7 @@
 import { EncodingError } from "../errors.js";
 import { Output } from "./output.js";
 import { HOLE, isBuffer, kindOf, notPlainData, problemOf, PROTO_KEY, STRICT, TOO_DEEP } from "./plain-data.js";
-import { Rows } from "./rows.js";
+import { type Cells, Rows } from "./rows.js";
 import type { WrittenObjects } from "./sharing.js";
 
 /**
@@ -29,9 +29,10 @@ const LONE_SURROGATE = /\p{Surrogate}/u;
 const UTF8 = new TextEncoder();
 
 /** What only a stored state needs. The caller passes it, so that a page's bundle lacks the code. */
-export const OF_STATE = { cellsOf };
-
-type OfState = typeof OF_STATE & { readonly objects?: WrittenObjects };
+export interface OfState {
+  readonly cellsOf: (table: Rows) => Cells;
+  readonly objects: WrittenObjects | undefined;
+}
 
 /** An array or object whose children are being written. */
 interface OpenContainer {
@@ -39,7 +40,7 @@ interface OpenContainer {
   /** Null for an array. */
   readonly keys: readonly string[] | null;
   /** Null unless it is a table. */
-  readonly cells: Iterator<unknown> | null;
+  readonly cells: Cells | null;
   /** A row counts its depth anew, so that a table may be anywhere in a state. */
   readonly depth: number;
   count: number;
@@ -55,6 +56,7 @@ export class Encoder {
   readonly #stack: OpenContainer[] = [];
   #values = 0;
   #ofState: OfState | undefined;
+  #objects: WrittenObjects | undefined;
   #keepsBuffers = false;
 
   /**
@@ -84,6 +86,7 @@ export class Encoder {
   /** Like `encode`, but yields the result in slices. Each slice except the last has at least `sliceBytes` bytes. */
   *slices(value: unknown, sliceBytes: number, ofState?: OfState): Generator<Uint8Array> {
     this.#ofState = ofState;
+    this.#objects = ofState?.objects;
     this.#keepsBuffers = ofState !== undefined;
     this.#begin(value, 0, Infinity);
     do yield this.#nextSlice(sliceBytes);
@@ -98,7 +101,7 @@ export class Encoder {
     out.reserve(reserveBytes);
     for (let i = 0; i < reserveBytes; i += 1) out.byte(0);
     // The rows of all tables wait at the bottom of the stack.
-    if (this.#ofState?.objects) this.#openCells(0, this.#ofState.objects.cells());
+    if (this.#objects) this.#openCells(0, this.#objects);
     this.#write(value);
   }
 
@@ -115,7 +118,7 @@ export class Encoder {
   #writeChild(open: OpenContainer): void {
     const { container, keys, cells, written } = open;
     open.written += 1;
-    if (cells !== null) return this.#write(cells.next().value);
+    if (cells !== null) return this.#write(cells.next());
     if (keys === null) {
       const child = container[written];
       if (child === undefined && !(written in container)) throw this.#refusal(HOLE);
@@ -135,7 +138,7 @@ export class Encoder {
     if (typeof value === "boolean") return this.#out.byte(value ? 0xc3 : 0xc2);
     if (value === null) return this.#out.byte(0xc0);
     if (value === undefined) return this.#writeHeader(0xd4, 2, EXTENSION.undefined << 8);
-    const number = typeof value === "object" ? this.#ofState?.objects?.find(value) : undefined;
+    const number = this.#objects?.find(value);
     if (number !== undefined) return this.#writeNumbered(EXTENSION.reference, number);
     switch (this.kindOfValue(value)) {
       case "primitive":
@@ -183,7 +186,7 @@ export class Encoder {
     (this.#stack[0] as OpenContainer).count += 2 * table.size;
   }
 
-  #openCells(count: number, cells: Iterator<unknown>): void {
+  #openCells(count: number, cells: Cells): void {
     this.#stack.push({ container: {}, keys: null, cells, depth: 0, count, written: 0 });
   }
 
@@ -299,12 +302,5 @@ export class Encoder {
       ["value", ...this.#stack.map(({ keys, written }) => keys?.[written - 1] ?? written - 1)],
       problem,
     );
-  }
-}
-
-function* cellsOf(table: Rows): Generator {
-  for (const [key, row] of table) {
-    yield key;
-    yield row;
   }
 }

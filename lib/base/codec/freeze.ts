@@ -24,25 +24,24 @@ import { Rows } from "./rows.js";
  * @throws {EncodingError} if a snapshot could not restore the state exactly.
  */
 export function freezeState<S>(state: S, previous?: S, tolerated?: Tolerance): S {
-  const path = [tolerated?.name ?? "state"];
-  if (state !== previous) freeze(state, previous, { path, depths: new Map(), tolerated });
+  if (state === previous) return state;
+  const name = tolerated?.name ?? "state";
+  freeze(state, previous, { path: [name], depths: null, tolerated, isStrict: name !== "answer" && !isLenient() });
   return state;
 }
 
 /** What a check of a state lets pass, and what it tells. */
 export interface Tolerance {
-  /** True for an object that passes wherever it is. */
+  /** True for an object that passes wherever it is. Also gets a `Date` that is not extensible, which always passes. */
   has(value: object): boolean;
   /** Names a value that is no state, and so must contain no table. */
   readonly name?: "row" | "answer";
   /** Gets each copy of an object with more than `MANY_KEYS` keys. */
   readonly onLargeCopy?: (path: string, keys: number) => void;
-  /** Hears of a `Date` whose setters still work, because the application has frozen it itself. */
-  readonly onFixedDate?: () => void;
 }
 
-/** Unlike `Object.getOwnPropertyDescriptor`, it allocates nothing. */
-const getterOf = Reflect.get(Object.prototype, "__lookupGetter__") as (this: object, key: string) => unknown;
+/** Returns the getter of a key of `this`, if it has one. Unlike `Object.getOwnPropertyDescriptor`, it allocates nothing. */
+const hasGetter = Reflect.get(Object.prototype, "__lookupGetter__") as (this: object, key: string) => unknown;
 
 /** Copying and checking such an object takes about a millisecond. */
 const MANY_KEYS = 2_000;
@@ -56,8 +55,10 @@ interface Walk {
    * The greatest depth at which each frozen object was checked. A state may contain the same object many times. It
    * needs another check only if it occurs deeper than before, where it might exceed `MAX_DEPTH`.
    */
-  readonly depths: Map<object, number>;
+  depths: Map<object, number> | null;
   readonly tolerated: Tolerance | undefined;
+  /** True if it refuses what a snapshot would drop. */
+  readonly isStrict: boolean;
 }
 
 function freeze(value: unknown, previous: unknown, walk: Walk): void {
@@ -75,7 +76,7 @@ function freeze(value: unknown, previous: unknown, walk: Walk): void {
   if (kind === "date") return checkDate(value as Date, walk);
   if (kind !== "array" && kind !== "object") return;
   const keys = kind === "array" ? null : Object.keys(value as object);
-  requireNothingHidden(value as object, keys, walk);
+  if (walk.isStrict) requireNothingHidden(value as object, keys, path);
   if (Object.getPrototypeOf(value) === null) return refuse(value, "is an object without a prototype", walk);
   if (Object.hasOwn(value as object, "__proto__")) throw notPlainData(path, PROTO_KEY);
   if (path.length > MAX_DEPTH) throw notPlainData(path, TOO_DEEP);
@@ -89,14 +90,13 @@ function checkDate(date: Date, walk: Walk): void {
   if (classOf(date) !== "Date" && Object.getPrototypeOf(date) !== Date.prototype)
     return refuse(date, problemOf(date), walk);
   if (walk.tolerated?.name === "answer") return; // the application may still change it
-  if (!isLenient() && Object.keys(date).length > 0) throw notPlainData(walk.path, "is a Date with further properties");
+  if (walk.isStrict && Object.keys(date).length > 0) throw notPlainData(walk.path, "is a Date with further properties");
   if (Object.isExtensible(date)) freezeDate(date);
-  else walk.tolerated?.onFixedDate?.();
+  else walk.tolerated?.has(date);
 }
 
 /** Refuses what a snapshot would drop, or turn into a value. @param keys those that it keeps; null for an array. */
-function requireNothingHidden(value: object, keys: readonly string[] | null, { path, tolerated }: Walk): void {
-  if (isLenient() || tolerated?.name === "answer") return;
+function requireNothingHidden(value: object, keys: readonly string[] | null, path: Walk["path"]): void {
   if (Object.getOwnPropertySymbols(value).length > 0) throw notPlainData(path, "has a symbol as a key");
   // Of all ways to count the properties of an array, this is the fastest.
   if (keys === null && Object.values(value).length > (value as unknown[]).length)
@@ -104,8 +104,8 @@ function requireNothingHidden(value: object, keys: readonly string[] | null, { p
   if (keys === null) return;
   if (Object.getOwnPropertyNames(value).length > keys.length)
     throw notPlainData(path, "has a property that is not enumerable");
-  for (const key of keys)
-    if (getterOf.call(value, key) !== undefined) throw notPlainData([...path, key], "is a getter");
+  const getter = keys.find(hasGetter, value);
+  if (getter !== undefined) throw notPlainData([...path, getter], "is a getter");
 }
 
 function refuse(value: unknown, problem: string, { path, tolerated }: Walk): void {
@@ -117,7 +117,7 @@ function refuse(value: unknown, problem: string, { path, tolerated }: Walk): voi
 }
 
 function freezeChildren(container: Container, keys: readonly string[] | null, previous: Container, walk: Walk): void {
-  const { path, depths } = walk;
+  const { path } = walk;
   const count = keys?.length ?? (container["length"] as number);
   if (keys !== null && count > MANY_KEYS && Object.hasOwn(previous, keys[0] as string))
     walk.tolerated?.onLargeCopy?.(path.join(".").slice(0, 200), count);
@@ -138,6 +138,7 @@ function freezeChildren(container: Container, keys: readonly string[] | null, pr
         // - This walk has already checked it, at this depth or deeper.
         if (kept?.find(child) === true) continue;
         previousChildren ??= new Set<unknown>(Array.isArray(previous) ? previous : Object.values(previous));
+        const depths = (walk.depths ??= new Map<object, number>());
         if (previousChildren.has(child) || path.length <= (depths.get(child) ?? 0)) continue;
         depths.set(child, path.length);
       }

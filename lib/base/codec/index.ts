@@ -1,9 +1,9 @@
 import { CommandTooLargeError } from "../errors.js";
 import { type Codec, encodeToBytes } from "../ports.js";
 import { Decoder } from "./decoder.js";
-import { Encoder, OF_STATE } from "./encoder.js";
+import { Encoder } from "./encoder.js";
 import { type Grammar, isSet, type kindOf, kindOfCopied, MAX_DEPTH, STRICT } from "./plain-data.js";
-import type { RowsBuilder } from "./rows.js";
+import { CellsOfTable, type Rows, type RowsBuilder } from "./rows.js";
 import { ReadObjects, WrittenObjects } from "./sharing.js";
 
 /** The most values and keys that a command may have. */
@@ -171,7 +171,10 @@ export function encodeInSlices(value: unknown): Iterable<Uint8Array> {
  * @param keepsSharing see sharing.ts. Only members of `STRICT_FORMAT` can decode the result.
  */
 export function encodeState(state: unknown, keepsSharing: boolean): Iterable<Uint8Array> {
-  const ofState = keepsSharing ? { ...OF_STATE, objects: new WrittenObjects() } : OF_STATE;
+  const ofState = {
+    cellsOf: (table: Rows) => new CellsOfTable(table),
+    objects: keepsSharing ? new WrittenObjects() : undefined,
+  };
   return new Encoder(Infinity).slices(state, SLICE_BYTES, ofState);
 }
 

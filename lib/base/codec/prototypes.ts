@@ -6,25 +6,30 @@ function lacksPrototype(value: object): boolean {
   return Object.getPrototypeOf(value) === null;
 }
 
+/** True for a `Date` that the application has frozen itself, so that `freezeDate` can't change it. */
+function isFixedDate(value: unknown): boolean {
+  return kindOf(value) === "date" && !Object.isExtensible(value) && !isFrozenDate(value as Date);
+}
+
+function needsOwnCopy(value: object): boolean {
+  return lacksPrototype(value) || isFixedDate(value);
+}
+
 /**
  * Like `freezeState`, but the result has an ordinary copy of each object without a prototype, as `Object.groupBy` makes
- * it. A snapshot does the same, so all nodes have the same state. It also copies each `Date` that `freezeDate` can't
- * change.
+ * it. A snapshot does the same, so all nodes have the same state. It also copies each `Date` that `isFixedDate`.
  */
 export function freezeWithPrototypes<S>(state: S, previous?: S, tolerated?: Tolerance): S {
   let needsCopy = false as boolean;
-  const has = (value: object): boolean =>
-    tolerated?.has(value) === true || (lacksPrototype(value) && (needsCopy = true));
-  const onFixedDate = (): void => void (needsCopy = true);
-  freezeState(state, previous, { ...tolerated, has, onFixedDate });
+  const has = (value: object): boolean => tolerated?.has(value) === true || (needsOwnCopy(value) && (needsCopy = true));
+  freezeState(state, previous, { ...tolerated, has });
   return needsCopy ? freezeState(visit(state, previous, 0, new Map()) as S, previous, tolerated) : state;
 }
 
 /** Copies the objects without a prototype, and those that contain them. Skips what `previous` has at the same path. */
 function visit(value: unknown, previous: unknown, depth: number, results: Map<unknown, unknown>): unknown {
   const kind = kindOf(value);
-  if (kind === "date" && !Object.isExtensible(value) && !isFrozenDate(value as Date) && !results.has(value))
-    results.set(value, new Date(value as Date));
+  if (isFixedDate(value) && !results.has(value)) results.set(value, new Date(value as Date));
   if (value !== previous && results.has(value)) return results.get(value);
   if (value === previous || (kind !== "array" && kind !== "object") || depth > MAX_DEPTH) return value;
   results.set(value, value); // ends a cycle, which `freezeState` then refuses

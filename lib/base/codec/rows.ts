@@ -26,6 +26,30 @@ export abstract class Rows {
   abstract [Symbol.iterator](): Iterator<readonly [Key, unknown]>;
 }
 
+/** Gives a key, then its row, then the next key. The caller knows how many there are. A generator would be slower. */
+export interface Cells {
+  next(): unknown;
+}
+
+export class CellsOfTable implements Cells {
+  private readonly entries: Iterator<readonly [Key, unknown]>;
+  /** Undefined if a key comes next. No row is undefined. */
+  private row: unknown;
+
+  constructor(table: Rows) {
+    this.entries = table[Symbol.iterator]();
+  }
+
+  next(): unknown {
+    const { row } = this;
+    this.row = undefined;
+    if (row !== undefined) return row;
+    const entry = this.entries.next().value as readonly [Key, unknown];
+    this.row = entry[1];
+    return entry[0];
+  }
+}
+
 /** Takes the rows of a snapshot in the order of their keys, and then makes their table. */
 export interface RowsBuilder {
   /** A state may contain it at once, but it works only after `finish`. */

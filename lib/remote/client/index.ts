@@ -29,6 +29,7 @@ export type { Lock, LockOptions } from "../../store/coordination/lock.js";
 export type { LiveValue } from "../../events/metrics.js";
 export type { Connection, Dispatched, DispatchOptions, RemoteStore, Store, StoreOf } from "../../store/interface.js";
 export { cronCoordinator } from "../../store/jobs/cron-coordinator.js";
+export type { AsyncJobValue } from "../../store/jobs/job-result.js";
 export type { Job } from "../../store/jobs/job-runner.js";
 export { type HoldingSlotContext, onSchedule } from "../../store/jobs/on-schedule.js";
 export { type HoldingContext, whileHolding } from "../../store/jobs/while-holding.js";

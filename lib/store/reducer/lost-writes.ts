@@ -5,14 +5,16 @@
 import { isEqual } from "../../base/codec/patch.js";
 import { kindOf } from "../../base/codec/plain-data.js";
 import type { Key } from "../../base/codec/rows.js";
-import { fieldsOf } from "../../base/fields.js";
 import { withKind } from "../exceptions.js";
 import { Table } from "../table/table.js";
 
-/** How often the actions of one type may run again in vain, and for how many types. */
-const MAX_RERUNS = { ofType: 100, types: 100 };
-/** A reducer may return a copy that equals the state. Finding that out takes time, so it is done only so often. */
-const MAX_COMPARISONS = 10_000;
+/**
+ * What a member may spend in vain on the actions of one type. A reducer may return a copy that equals the state, and only
+ * a comparison shows that.
+ */
+const BUDGET = { comparisons: 100, reruns: 100 };
+/** All further types share one budget. */
+const MAX_TYPES = 100;
 
 /** Its message quotes no data, so the caller gets it. */
 export class LostWriteError extends TypeError {
@@ -26,24 +28,34 @@ export class LostWriteError extends TypeError {
 
 /** Decides which actions of one member run again. */
 export class LostWrites {
-  private readonly rerunsByType = new Map<string, number>();
-  private comparisons = 0;
+  private readonly budgets = new Map<unknown, typeof BUDGET>();
 
-  /** True if the action has changed nothing, and the limits let it run again. */
+  /** True if the action has changed nothing, and its budget lets it run again. */
   isSuspect(action: unknown, previous: unknown, next: unknown): boolean {
-    if (typeof next !== "object") return false;
-    if (next !== previous && (this.comparisons++ >= MAX_COMPARISONS || !isEqual(previous, next, 0))) return false;
-    const reruns = this.rerunsByType.get(typeOf(action));
-    return reruns === undefined ? this.rerunsByType.size < MAX_RERUNS.types : reruns < MAX_RERUNS.ofType;
+    const budget = this.budgetOf(action);
+    if (next === previous) return budget.reruns > 0;
+    if (budget.comparisons === 0) return false;
+    budget.comparisons -= 1;
+    return budget.reruns > 0 && isEqual(previous, next, 0);
   }
 
-  /** Like `lostWriteOf`. A rerun that finds a write counts against no limit. */
+  /** Like `lostWriteOf`. Finding a write renews the budget, so that every such call fails. */
   check<S>(action: unknown, state: S, rerun: (state: S) => unknown): LostWriteError | null {
     const lost = lostWriteOf(state, rerun);
-    const type = typeOf(action);
-    if (lost === null) this.rerunsByType.set(type, (this.rerunsByType.get(type) ?? 0) + 1);
-    else this.comparisons = 0;
+    if (lost === null) this.budgetOf(action).reruns -= 1;
+    else Object.assign(this.budgetOf(action), BUDGET);
     return lost;
+  }
+
+  private budgetOf(action: unknown): typeof BUDGET {
+    const type = typeOf(action);
+    return this.budgets.get(type) ?? this.newBudget(this.budgets.size < MAX_TYPES ? type : null);
+  }
+
+  private newBudget(type: string | null): typeof BUDGET {
+    const budget = this.budgets.get(type) ?? { ...BUDGET };
+    this.budgets.set(type, budget);
+    return budget;
   }
 }
 
@@ -58,9 +70,9 @@ export function lostWriteOf<S>(state: S, rerun: (state: S) => unknown): LostWrit
   return standIns.lost;
 }
 
-function typeOf(action: unknown): string {
-  const { type } = fieldsOf(action);
-  return typeof type === "string" ? type.slice(0, 100) : "";
+function typeOf(action: unknown): string | null {
+  const type = Array.isArray(action) ? (action[0] as unknown) : (action as { readonly type?: unknown } | null)?.type;
+  return typeof type === "string" && type.length <= 100 ? type : null;
 }
 
 /** Makes one stand-in for each part of a state that the reducer reaches. */

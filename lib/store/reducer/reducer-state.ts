@@ -86,7 +86,7 @@ export class ReducerState<S, A> {
     if (transition !== null) this.recorder.end(transition);
     this.evolution.noteAccepted(action.version ?? 0);
     const outcome = this.accepted(action, previous, version);
-    if (this.lostWrites?.isSuspect(action.command, previous, this.state) === true)
+    if (typeof previous === "object" && this.lostWrites?.isSuspect(action.command, previous, this.state) === true)
       this.findLostWrite(this.lostWrites, action, previous, version);
     return outcome;
   }
