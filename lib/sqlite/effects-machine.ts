@@ -4,6 +4,7 @@ import type { WarningCode } from "../base/warning.js";
 import type { LogIndex } from "../core/entry.js";
 import { invariant } from "../core/invariant.js";
 import { withLongStacks } from "../store/bug-warnings.js";
+import { OptionReads } from "../store/misplaced-options.js";
 import type { StoreEntry } from "../store/reducer/replicated-machine.js";
 import type { BatchInput, BatchReport, Connected, InnerMachine } from "./applying/inner-machine.js";
 import { definitionsOf, inexactCallIn, refusedTimesIn } from "./text/schema.js";
@@ -37,6 +38,7 @@ interface EffectsParts extends Pick<
 export class EffectsMachine implements InnerMachine {
   readonly transaction: OpenTransaction;
   private readonly place: ApplyContext & Connected;
+  private readonly optionReads = new OptionReads();
   /** See `Trial`. */
   private readonly needingSavepoint = new Set<string>();
   /** The last entry that this machine has applied. */
@@ -122,6 +124,7 @@ export class EffectsMachine implements InnerMachine {
     const { db } = connected.file;
     return {
       ...this.parts,
+      optionReads: this.optionReads,
       transaction: this.transaction,
       sql: ownSql(db),
       runner: new StatementRunner(db, connected.calendar),

@@ -59,7 +59,9 @@ export function safeMessageOf(thrown: unknown): string {
 /** Returns the error without an ORM's wrapper, whose message lists the values of the statement. */
 export function unwrapped(thrown: unknown): Thrown {
   const outer = Object(thrown) as Thrown;
-  return /^Drizzle(Query)?Error$/.test(outer.constructor.name) ? (Object(outer.cause) as Thrown) : outer;
+  // A minifier renames the classes of Drizzle.
+  const isWrapper = "cause" in outer && (outer.name === "DrizzleError" || ("query" in outer && "params" in outer));
+  return isWrapper ? (Object(outer.cause) as Thrown) : outer;
 }
 
 function isOnPurpose(error: Thrown): boolean {

@@ -95,14 +95,23 @@ describe("options in the place of an optional parameter", () => {
     "({ user }, { word, ...others }) => user",
     "({ user }, filter) => [user, { word: '', ...filter }.word]",
     "({ user }, filter) => ({ ...filter, rows: [user] })",
-    "(...all) => all[0].user",
+    "(...all) => [all[0].user]",
+    "(context, filter) => ((inner) => inner(context, filter))(({ user }) => [user])",
+    "({ user }, filter) => [].filter((row) => row.owner === user && row.text.includes(filter?.word))",
+    "(c,f={})=>{const{user:u,token:t,key:k}=c,{limit:l=9}=f;return[u]}",
+    "({user:t},r={})=>[t,r.word,[].filter(r=>r.user===t||r.token||r.key)]",
+    "({ user }, filter) => [user, 'filter.user', /* filter.token filter.key */ filter.word]",
   ];
   const READING = [
     "(_, filter) => [].filter((row) => row.FIELD === filter.FIELD)",
     "(_, filter) => [].map(() => { const { FIELD: wanted } = { ...filter }; return wanted; })",
     "(_, { FIELD }) => []",
     "(...all) => all[1]['FIELD'].split('ann').filter(Boolean)",
-    "(_, row) => JSON.stringify(row).split('').filter((letter) => letter === '!')",
+    "(_, filter) => { const all = { limit: 5, ...filter }; return [].filter((row) => row.FIELD === all.FIELD); }",
+    "(_, filter) => [].map(() => `${filter.FIELD}`)",
+    "(_, filter) => { const owns = (row, wanted) => row.FIELD === wanted.FIELD; return [].filter((row) => owns(row, filter)); }",
+    "(_, filter) => { const owns = (row, wanted) => row.FIELD === wanted.FIELD; return [{}].filter((row) => owns(row, filter)); }",
+    "(_, filter) => Object.values(structuredClone(filter)).slice(1)",
   ];
 
   async function callsOf(source: string, argument: object, options?: object) {
@@ -144,6 +153,16 @@ describe("options in the place of an optional parameter", () => {
       for (const call of test.calls) expect(await call()).toEqual([]);
     }
   });
+
+  it.each(["(_, row) => JSON.stringify(row).length", "(_, filter) => Object.entries(filter).length"])(
+    "reach %s, which takes all fields, unless one is a token",
+    async (source) => {
+      await using withUser = await callsOf(source, ANN);
+      for (const call of withUser.calls) expect(await call()).toBeGreaterThan(0);
+      await using withToken = await callsOf(source, { token: "s3cret" });
+      for (const call of withToken.calls) await expect(call()).rejects.toThrow(ConfigError);
+    },
+  );
 
   it("pass if they say neither who calls nor what is a repeat", async () => {
     await using test = await callsOf("(_, filter) => []", { timeoutMs: 5 });

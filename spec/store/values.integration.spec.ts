@@ -6,7 +6,9 @@ import {
   ActionRefusedError,
   EncodingError,
   KeyReusedError,
+  msgpackCodec,
   pipeTransitions,
+  replicatedMachine,
   type ReducerContext,
   ResultLostError,
   type Store,
@@ -266,6 +268,25 @@ describe("a Buffer", () => {
       expect(await store.dispatch(["add", HASH], { key: "k" })).toMatchObject({ index });
       await expect(store.dispatch(["add", HASH.subarray(1)], { key: "k" })).rejects.toThrow(KeyReusedError);
     }
+  });
+
+  it.each([{}, { stateCodec: msgpackCodec<Uint8Array[]>() }])(
+    "stays one in `initial` and in a snapshot, with %j",
+    async (options) => {
+      const reducer = (all: Uint8Array[], bytes: Uint8Array) => [...all, bytes];
+      await using cluster = await openTestStores({ initial: [HASH] as Uint8Array[], reducer, ...options });
+      await cluster.member("b").dispatch(HASH);
+      await cluster.member("b").node.takeSnapshot();
+      await cluster.restart("b");
+      for (const member of cluster.members) expect(show(await member.read())).toBe(show([HASH, HASH]));
+    },
+  );
+
+  it("arrives at a replicatedMachine as a Uint8Array, which its state may keep", async () => {
+    const stateMachine = () => replicatedMachine((_: unknown, bytes: Uint8Array) => ({ bytes }), null as unknown);
+    await using cluster = await openTestNodes({ stateMachine });
+    expect((await cluster.member("a").propose(HASH)).value).toEqual({ ok: true });
+    expect(show(await cluster.member("a").read())).toBe(show({ bytes: new Uint8Array(HASH) }));
   });
 
   it("stays one in the command of a plain node", async () => {

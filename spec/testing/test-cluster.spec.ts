@@ -1,7 +1,9 @@
 import { runInNewContext } from "node:vm";
-import { ConfigError, type StateMachine, StoppedError } from "../../lib/index.js";
+import { Subject } from "rxjs";
+import { ConfigError, type RaftEvent, type StateMachine, StoppedError } from "../../lib/index.js";
 import { openTestNodes, openTestStores } from "../../lib/testing/index.js";
 import { long } from "../support/long.js";
+import { recorded } from "../support/recorded.js";
 
 const counter = { reducer: (sum: number, by: number) => sum + by, initial: 0 };
 
@@ -93,4 +95,13 @@ it("a state machine may return a promise of another realm, as node:fs does in Je
     stateMachine: () => ({ ...echoMachine(), apply: (batch) => OtherPromise.resolve(batch.map(() => 9)) }),
   });
   expect(await cluster.member("a").propose(1)).toMatchObject({ value: 9 });
+});
+
+test("a Subject as the reporter outlasts the restart of a member, and ends with the cluster", async () => {
+  const reporter = new Subject<RaftEvent>();
+  const { notes } = recorded(reporter, ({ type }) => type);
+  const cluster = await openTestStores({ ids: ["a"], reducer: (n: number) => n, initial: 0, node: { reporter } });
+  await cluster.restart("a");
+  await cluster.close();
+  expect(notes.filter((note) => /NodeStarted|complete/.test(note))).toEqual(["NodeStarted", "NodeStarted", "complete"]);
 });

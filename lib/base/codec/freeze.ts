@@ -45,6 +45,7 @@ const hasGetter = Reflect.get(Object.prototype, "__lookupGetter__") as (this: ob
 
 /** Copying and checking such an object takes about a millisecond. */
 const MANY_KEYS = 2_000;
+const FEW_KEYS = 32;
 
 type Container = Readonly<Record<string | number, unknown>>;
 
@@ -76,11 +77,13 @@ function freeze(value: unknown, previous: unknown, walk: Walk): void {
   if (kind === "date") return checkDate(value as Date, walk);
   if (kind !== "array" && kind !== "object") return;
   const keys = kind === "array" ? null : Object.keys(value as object);
-  if (walk.isStrict) requireNothingHidden(value as object, keys, path);
+  const before = (kindOf(previous) === kind ? previous : {}) as Container;
+  const hidden = walk.isStrict ? hiddenPartOf(value as object, keys, before) : null;
+  if (hidden !== null) throw notPlainData(path, hidden);
   if (Object.getPrototypeOf(value) === null) return refuse(value, "is an object without a prototype", walk);
   if (Object.hasOwn(value as object, "__proto__")) throw notPlainData(path, PROTO_KEY);
   if (path.length > MAX_DEPTH) throw notPlainData(path, TOO_DEEP);
-  freezeChildren(value as Container, keys, (kindOf(previous) === kind ? previous : {}) as Container, walk);
+  freezeChildren(value as Container, keys, before, walk);
   Object.freeze(value);
 }
 
@@ -95,17 +98,27 @@ function checkDate(date: Date, walk: Walk): void {
   else walk.tolerated?.has(date);
 }
 
-/** Refuses what a snapshot would drop, or turn into a value. @param keys those that it keeps; null for an array. */
-function requireNothingHidden(value: object, keys: readonly string[] | null, path: Walk["path"]): void {
-  if (Object.getOwnPropertySymbols(value).length > 0) throw notPlainData(path, "has a symbol as a key");
-  // Of all ways to count the properties of an array, this is the fastest.
-  if (keys === null && Object.values(value).length > (value as unknown[]).length)
-    throw notPlainData(path, "is an array with further properties (copy it with [...array])");
-  if (keys === null) return;
-  if (Object.getOwnPropertyNames(value).length > keys.length)
-    throw notPlainData(path, "has a property that is not enumerable");
-  const getter = keys.find(hasGetter, value);
-  if (getter !== undefined) throw notPlainData([...path, getter], "is a getter");
+/**
+ * Describes a part of an array or object that a snapshot would drop, or turn into a value; null if it has none.
+ * @param keys those that a snapshot keeps; null for an array.
+ */
+export function hiddenPartOf(value: object, keys: readonly string[] | null, previous?: object): string | null {
+  if (Object.getOwnPropertySymbols(value).length > 0) return "has a symbol as a key";
+  if (keys === null) {
+    // Of all ways to count the properties of an array, this is the fastest.
+    const hasMore = Object.values(value).length > (value as unknown[]).length;
+    return hasMore ? "is an array with further properties (copy it with [...array])" : null;
+  }
+  if (Object.getOwnPropertyNames(value).length > keys.length) return "has a property that is not enumerable";
+  const suspects = keys.length > FEW_KEYS && previous !== undefined ? changedKeys(value, keys, previous) : keys;
+  const getter = suspects.find(hasGetter, value);
+  return getter === undefined ? null : `has the getter ${getter.slice(0, 100)}`;
+}
+
+/** Looking for a getter takes twenty times as long as copying its key. One that gives the earlier value changes nothing. */
+function changedKeys(value: object, keys: readonly string[], previous: object): string[] {
+  const [values, earlier] = [Object.values(value), Object.values(previous)];
+  return keys.filter((_, at) => values[at] !== earlier[at]);
 }
 
 function refuse(value: unknown, problem: string, { path, tolerated }: Walk): void {

@@ -84,7 +84,9 @@ export function isBuffer(value: unknown): boolean {
 /** True if a decoded value is a `Buffer`, or contains one. */
 export function hasBuffer(value: unknown, seen = new Set<unknown>()): boolean {
   if (typeof value !== "object" || value === null || ArrayBuffer.isView(value)) return isBuffer(value);
-  return !seen.has(value) && seen.add(value).size > 0 && Object.values(value).some((child) => hasBuffer(child, seen));
+  if (seen.has(value)) return false;
+  seen.add(value);
+  return Object.values(value).some((child) => hasBuffer(child, seen));
 }
 
 /** Says why a value is not plain data. */

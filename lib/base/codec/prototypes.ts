@@ -1,5 +1,6 @@
 import { freezeState, type Tolerance } from "./freeze.js";
 import { isFrozenDate } from "./frozen-date.js";
+import { isLenient } from "./leniency.js";
 import { kindOf, MAX_DEPTH } from "./plain-data.js";
 
 function lacksPrototype(value: object): boolean {
@@ -8,7 +9,7 @@ function lacksPrototype(value: object): boolean {
 
 /** True for a `Date` that the application has frozen itself, so that `freezeDate` can't change it. */
 function isFixedDate(value: unknown): boolean {
-  return kindOf(value) === "date" && !Object.isExtensible(value) && !isFrozenDate(value as Date);
+  return !isLenient() && kindOf(value) === "date" && !Object.isExtensible(value) && !isFrozenDate(value as Date);
 }
 
 function needsOwnCopy(value: object): boolean {

@@ -8,6 +8,7 @@ import { retryUntil } from "../../store/coordination/retrying.js";
 import { isLoginChanged } from "../member/wire-errors.js";
 import { CallOwner } from "./call-owner.js";
 import type { ContactSettings } from "./contacts.js";
+import { differsFrom } from "./credentials.js";
 import type { Links } from "./links.js";
 import { isPage } from "./page.js";
 import { HELLO_POLICY } from "./policies.js";
@@ -43,11 +44,10 @@ export function subscriberCheck(links: Links, settings: ContactSettings): Observ
  */
 export function requireOwnReader({ peek, user }: Links): void {
   if (peek === undefined || isPage()) return;
-  const ofReader = peek();
-  if (ofReader?.user === user.name) return;
-  const ofClient = user.context.runInAsyncScope(peek);
-  // A function may give a new token each time.
-  if (ofClient === ofReader || user.context.runInAsyncScope(peek) !== ofClient) return;
+  if (peek()?.bearer.user === user.name) return;
+  // The reader is asked in between, so that a token which changes with the time doesn't pass for that of another context.
+  const [before, ofReader, after] = [user.context.runInAsyncScope(peek), peek(), user.context.runInAsyncScope(peek)];
+  if (!differsFrom([before, after], ofReader)) return;
   throw new AccessError(
     "forbidden",
     "`value` belongs to the user who has connected, and this caller has other credentials; call read() or query() with the visitor's `token`",

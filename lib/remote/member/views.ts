@@ -143,7 +143,7 @@ export class Views {
 
   /** A state that can change in place must be copied, or the next comparison would find no change. */
   private compute(view: View, state: unknown): unknown {
-    const value = synchronous(view(state), "a grant's `view`");
+    const value = synchronous(resultOf(view, state), "a grant's `view`");
     return this.served.isMutable ? this.codec.decode(this.encode(value)) : value;
   }
 
@@ -190,6 +190,15 @@ export class Views {
         `the view has more than ${this.maxViewBytes} bytes; give the user a smaller \`view\`, or raise limits.maxViewBytes`,
       );
     }
+  }
+}
+
+/** A client gets the `EncodingError` about its own view. One that the function throws may be about any data. */
+function resultOf(view: View, state: unknown): unknown {
+  try {
+    return view(state);
+  } catch (cause) {
+    throw cause instanceof EncodingError ? new Error(cause.message, { cause }) : cause;
   }
 }
 

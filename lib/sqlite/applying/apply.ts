@@ -4,6 +4,7 @@ import { StorageError } from "../../base/errors.js";
 import type { BugWarnings } from "../../store/bug-warnings.js";
 import type { LogIndex } from "../../core/entry.js";
 import { invariant } from "../../core/invariant.js";
+import type { OptionReads } from "../../store/misplaced-options.js";
 import { estimateBytes } from "../../store/pending-bytes.js";
 import type { Reduced, StoreEntry } from "../../store/reducer/replicated-machine.js";
 import { rollBack, runBatch } from "../file/batch-transaction.js";
@@ -41,6 +42,7 @@ export interface ApplyContext {
   readonly access: Access;
   readonly slow: SlowStatements;
   readonly bugs: BugWarnings;
+  readonly optionReads: OptionReads;
   /** True if the cluster has `LOGGED_BUFFER_FORMAT`. */
   readonly keepsBuffers: () => boolean;
   readonly runner: StatementRunner;

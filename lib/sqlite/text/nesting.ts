@@ -9,14 +9,16 @@ const MAX_DEPTH = 2_500;
  * @throws {TransactionRefusedError} at the first token that is nested too deeply, without reading the rest.
  */
 export function* boundedTokensOf(text: string): Generator<Token> {
-  let [depth, prefixes] = [0, 0];
+  const open: string[] = [];
+  let prefixes = 0;
   for (const token of tokensOf(text)) {
     const { word, at } = token;
-    if (word === "(" || word === "CASE") depth += 1;
-    else if (word === ")" || word === "END") depth = Math.max(0, depth - 1);
-    else if (word === ";") depth = 0;
+    if (word === "(" || word === "CASE") open.push(word);
+    else if (word === ")" || (word === "END" && open.at(-1) === "CASE"))
+      open.pop(); // a column may be named `end`
+    else if (word === ";") open.length = 0;
     prefixes = word === "NOT" || word === "-" || word === "+" || word === "~" ? prefixes + 1 : 0;
-    if (depth + prefixes > MAX_DEPTH)
+    if (open.length + prefixes > MAX_DEPTH)
       throw new TransactionRefusedError(
         `at character ${at + 1}, the SQL is nested more than ${MAX_DEPTH} levels deep, which SQLite can't parse; flatten the expression, or pass its values as a list`,
       );

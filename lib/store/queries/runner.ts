@@ -6,7 +6,7 @@ import { withBuffers } from "../../base/codec/buffers.js";
 import { msgpackCodec } from "../../base/codec/index.js";
 import { isRecord } from "../../core/is-record.js";
 import { isName } from "../coordination/fields.js";
-import { type Callee, refuseMisplacedOptions, requiringOptionsRead } from "../misplaced-options.js";
+import { type Callee, OptionReads, refuseMisplacedOptions } from "../misplaced-options.js";
 import { synchronous } from "../reducer/checked-state.js";
 import type { CostWatch } from "./cost-watch.js";
 import type { Queries } from "./interface.js";
@@ -17,9 +17,13 @@ const SLOW_MS = 50;
 /** Runs the queries of a member on its current state. */
 export class QueryRunner {
   private readonly codec = msgpackCodec();
+  private readonly optionReads = new OptionReads();
   private readonly slow = new Set<string>();
 
-  /** @param contextOf makes a query's first argument. While the state can't be read, it throws an error that passes. */
+  /**
+   * @param contextOf makes a query's first argument. While the state can't be read, it throws an error that passes.
+   * @param keepsBuffers false while actions lose their `Buffer`s, because a query compares its argument with what they store.
+   */
   constructor(
     private readonly queries: Queries,
     private readonly contextOf: (user: string) => unknown,
@@ -27,6 +31,7 @@ export class QueryRunner {
     private readonly warn: Warn,
     private readonly answerOnce: (query: () => unknown) => unknown,
     private readonly costs: CostWatch | null,
+    private readonly keepsBuffers = (): boolean => true,
   ) {}
 
   get names(): string[] {
@@ -46,7 +51,7 @@ export class QueryRunner {
 
   /** Each call returns a new copy. @throws {EncodingError} */
   argumentOf({ argument, buffers }: Question): unknown {
-    return this.codec.decode(withBuffers(argument, buffers));
+    return this.codec.decode(withBuffers(argument, buffers && this.keepsBuffers() ? buffers : undefined));
   }
 
   /** The caller checks that the answer is plain data. @throws like `require`, or what the query throws. */
@@ -58,7 +63,7 @@ export class QueryRunner {
     const call = ([argument]: readonly unknown[]): unknown => this.queries[name]?.(context as never, argument as never);
     const query = (): unknown => {
       const args = [this.argumentOf(question)];
-      return question.hasOptions === true ? call(args) : requiringOptionsRead(this.calleeOf(name), args, call);
+      return question.hasOptions === true ? call(args) : this.optionReads.require(this.calleeOf(name), args, call);
     };
     // All who follow an equal question share its answer.
     const answer = question.id === undefined ? this.answerOnce(query) : withoutContext(query);

@@ -92,11 +92,14 @@ export class Evolution<S, A> {
     private readonly warn: Warn,
     private readonly bugs: BugWarnings,
   ) {
-    this.ownForm = formOf(program.stateCodec);
+    this.ownForm = formOf(program.stateCodec, () => this.isStrict);
     this.initial = isLogged ? this.ownForm.digestOf(program.initial) : "";
     this.migrations = program.migrations ?? {};
     for (const each of Object.values(this.migrations))
-      this.earlierForms.set(each, formOf(each.stateCodec as Codec<S> | null | undefined));
+      this.earlierForms.set(
+        each,
+        formOf(each.stateCodec as Codec<S> | null | undefined, () => this.isStrict),
+      );
     const versions = Object.keys(this.migrations).map(Number);
     this.oldest = versions[0] ?? 0;
     this.newest = versions.at(-1) ?? 0;
@@ -318,9 +321,9 @@ export class Evolution<S, A> {
     return isSame ? state : form.decode(logged);
   }
 
-  private isEncodedAs(state: S, bytes: Uint8Array, keepsSharing: boolean): boolean {
+  private isEncodedAs(state: S, bytes: Uint8Array, isStrict: boolean): boolean {
     try {
-      const own = this.formOf().encode(state, bytes.length, keepsSharing);
+      const own = this.formOf().encode(state, bytes.length, isStrict);
       return own?.length === bytes.length && own.every((byte, at) => byte === bytes[at]);
     } catch {
       return false; // a replay from another `initial` may have made anything

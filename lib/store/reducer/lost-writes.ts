@@ -113,7 +113,10 @@ class StandIns {
         write(receiver === proxy && !Object.is(value, this.of<unknown>(Reflect.get(copy, key)))),
       deleteProperty: (copy, key) => write(Object.hasOwn(copy, key)),
       // Code that asks whether an object is frozen would not have written to the real one.
-      isExtensible: (copy) => (hasAsked = true) && Object.isExtensible(copy),
+      isExtensible(copy) {
+        hasAsked = true;
+        return Object.isExtensible(copy);
+      },
     });
     return proxy;
   }

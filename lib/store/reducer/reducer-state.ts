@@ -15,6 +15,7 @@ import { checkedState, synchronous } from "./checked-state.js";
 import type { Evolution, Program } from "./evolution.js";
 import { LostWriteError, type LostWrites } from "./lost-writes.js";
 import type { Reduced, StoreEntry } from "./replicated-machine.js";
+import { restoredCopyOf } from "./restored-copy.js";
 import { type Begun, TransitionRecorder } from "./transition-recorder.js";
 import { copyOf, StateGuard } from "./unchecked-state.js";
 
@@ -140,6 +141,13 @@ export class ReducerState<S, A> {
     if (entry.type === "initial" && entry.state !== null)
       this.timers.restore(entry.timers === undefined ? [] : (decodeFrozenAtOnce(entry.timers) as Timer[]));
     return ACCEPTED;
+  }
+
+  /** Call it before the first entry of `STRICT_FORMAT`. Before any entry, the state is `initial`, which has passed its rules. */
+  becomeStrict(): void {
+    this.evolution.becomeStrict();
+    if (this.index > 0 && this.evolution.formOf().isFrozen)
+      this.replace(restoredCopyOf(this.stored().state), this.index);
   }
 
   stored(): { readonly state: S; readonly index: LogIndex } {

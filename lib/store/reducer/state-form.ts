@@ -2,7 +2,7 @@ import { type Page, StablePage } from "../../base/comparable.js";
 import { concatBytes } from "../../base/chunks.js";
 import { type Codec, encodeToBytes } from "../../base/ports.js";
 import { digestOf } from "../../base/codec/digest.js";
-import { decodeFrozen, decodeFrozenAtOnce, encodeState } from "../../base/codec/index.js";
+import { decodeFrozen, decodeFrozenAtOnce, encodeState, isOwnCodec, keepingBuffers } from "../../base/codec/index.js";
 import { isBuffer } from "../../base/codec/plain-data.js";
 import { freezeWithPrototypes } from "../../base/codec/prototypes.js";
 import { tableBuilder } from "../table/table.js";
@@ -11,15 +11,18 @@ import { MAX_WHOLE_STATE_BYTES } from "./changes.js";
 /** The two kinds of state: frozen plain data, and anything that a `stateCodec` encodes. */
 export interface StateForm<S> {
   readonly isFrozen: boolean;
-  /** Returns null if the bytes would exceed the limit. See `encodeState` for `keepsSharing`. */
-  encode(state: S, maxBytes: number, keepsSharing: boolean): Uint8Array | null;
+  /**
+   * Returns null if the bytes would exceed the limit.
+   * @param isStrict keeps shared objects shared, or lets a `stateCodec` of rxraft keep each `Buffer`.
+   */
+  encode(state: S, maxBytes: number, isStrict: boolean): Uint8Array | null;
   decode(bytes: Uint8Array): S;
   /** Returns the state, or a copy if a function might change it. */
   lent(state: S): S;
   /** Returns a new state as a snapshot would restore it. @throws if it is no valid state. */
   adopted(state: S, checkedBefore?: S): S;
   /** Returns the bytes for a snapshot. Later actions don't change them. */
-  slicesOf(state: S, keepsSharing: boolean): Iterable<Uint8Array>;
+  slicesOf(state: S, isStrict: boolean): Iterable<Uint8Array>;
   restore(chunks: AsyncIterable<Uint8Array>): Promise<S>;
   /** Stands for the value of a state. Empty if that is not plain data. */
   digestOf(state: S): string;
@@ -27,17 +30,18 @@ export interface StateForm<S> {
   pageOf(state: S): Page;
 }
 
-export function formOf<S>(codec: Codec<S> | null | undefined): StateForm<S> {
-  return codec === undefined || codec === null ? frozenForm() : new CodedForm(codec);
+/** @param isStrict says whether the rules of `STRICT_FORMAT` hold. */
+export function formOf<S>(codec: Codec<S> | null | undefined, isStrict = (): boolean => false): StateForm<S> {
+  return codec === undefined || codec === null ? frozenForm() : new CodedForm(codec, isStrict);
 }
 
 function frozenForm<S>(): StateForm<S> {
   return {
     isFrozen: true,
-    encode(state, maxBytes, keepsSharing) {
+    encode(state, maxBytes, isStrict) {
       const slices: Uint8Array[] = [];
       let bytes = 0;
-      for (const slice of encodeState(state, keepsSharing)) {
+      for (const slice of encodeState(state, isStrict)) {
         bytes += slice.length;
         if (bytes > maxBytes) return null;
         slices.push(slice);
@@ -62,16 +66,19 @@ class CodedForm<S> implements StateForm<S> {
   /** The size of the latest encoding, for any purpose. */
   private knownBytes = 0;
 
-  constructor(private readonly codec: Codec<S>) {}
+  constructor(
+    private readonly codec: Codec<S>,
+    private readonly isStrict: () => boolean,
+  ) {}
 
-  encode(state: S, maxBytes: number): Uint8Array | null {
+  encode(state: S, maxBytes: number, isStrict = this.isStrict()): Uint8Array | null {
     if (this.knownBytes > maxBytes) return null;
-    const bytes = this.encodeWhole(state);
+    const bytes = this.encodeWhole(state, isStrict);
     return bytes.length > maxBytes ? null : bytes;
   }
 
-  private encodeWhole(state: S): Uint8Array {
-    const bytes = encodeToBytes(this.codec, state);
+  private encodeWhole(state: S, isStrict = this.isStrict()): Uint8Array {
+    const bytes = encodeToBytes(isStrict && isOwnCodec(this.codec) ? keepingBuffers(this.codec) : this.codec, state);
     this.knownBytes = bytes.length;
     return bytes;
   }

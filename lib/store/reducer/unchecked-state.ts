@@ -14,8 +14,8 @@ import { freezeWithPrototypes } from "../../base/codec/prototypes.js";
  */
 export class StateGuard {
   private isThawed = false;
-  /** True if the state may have a `Buffer` from a snapshot that is not in `tolerated` yet. */
-  private mayHaveRestoredBuffers = false;
+  /** True if the state may have a `Buffer` from a snapshot or from `initial` that is not in `tolerated` yet. */
+  private mayHaveRestoredBuffers = true;
   /** What unchecked actions have put into the state although it is not plain data, such as a `Buffer`. */
   private readonly tolerated = new WeakSet<object>();
 

@@ -146,6 +146,11 @@ export function tableBuilder(): RowsBuilder {
   };
 }
 
+/** Another table with the same rows. */
+export function copyOfTable<V, K extends Key>(table: Table<V, K>): Table<V, K> {
+  return fill(new Table<V, K>(FILLED_LATER), new Contents(table["tree"].clone(), table.sum));
+}
+
 function fill<V, K extends Key>(table: Table<V, K>, { tree, sum }: Contents<V>): Table<V, K> {
   const fields: { size: number; sum: Hash } = table;
   fields.size = tree.size;

@@ -13,7 +13,7 @@ type Replacement = readonly [owner: object, name: string, descriptor: PropertyDe
 export function withShiftedTime<T>(shiftMs: number, work: () => T): T {
   const original = globalThis.Date;
   const now = (): number => original.now() + shiftMs;
-  const replacements = [shiftedDate(now), ...shiftedTemporal(now), ...shiftedIntl(now)];
+  const replacements = [...shiftedDate(now), ...shiftedTemporal(now), ...shiftedIntl(now)];
   const originals = replacements.map(([owner, name]) => Object.getOwnPropertyDescriptor(owner, name) ?? {});
   for (const [owner, name, descriptor] of replacements) Object.defineProperty(owner, name, descriptor);
   try {
@@ -24,7 +24,7 @@ export function withShiftedTime<T>(shiftMs: number, work: () => T): T {
 }
 
 /** Its instances are those of the current `Date`, even a fake one. */
-function shiftedDate(now: () => number): Replacement {
+function shiftedDate(now: () => number): Replacement[] {
   const original = globalThis.Date;
   const shifted: DateConstructor = new Proxy(original, {
     get: (_, key): unknown => (key === "now" ? now : Reflect.get(original, key)),
@@ -36,7 +36,11 @@ function shiftedDate(now: () => number): Replacement {
         subclass === shifted ? original : subclass,
       ) as Date,
   });
-  return [globalThis, "Date", { value: shifted }];
+  // Libraries recognise a date by `date.constructor === Date`.
+  return [
+    [globalThis, "Date", { value: shifted }],
+    [original.prototype as Date, "constructor", { value: shifted }],
+  ];
 }
 
 /** What this file needs of `Temporal`, which the types for browsers lack. */

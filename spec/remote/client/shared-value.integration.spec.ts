@@ -29,6 +29,10 @@ async function connected(options: ConnectOptions) {
 
 it.each<[string, ConnectOptions]>([
   ["token", { token: () => visitor.getStore() }],
+  [
+    "token beside a header that is new each time",
+    { token: () => visitor.getStore(), headers: () => ({ "X-Nonce": String(Math.random()) }) },
+  ],
   ["token that throws without a visitor", { token: () => (visitor.getStore() as string).trim() }],
   ["headers", { headers: () => ({ cookie: visitor.getStore(), "X-Request-Id": String(Math.random()) }) }],
   [

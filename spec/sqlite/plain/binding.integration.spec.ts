@@ -38,6 +38,7 @@ describe("a D1 binding", () => {
 
   describe.each([
     ["parentheses", "(", ")"],
+    ["parentheses around a column `end`", "((SELECT 1 AS end) * ", ")"],
     ["CASE", "CASE ", " WHEN 1 THEN 1 END"],
     ["prefix operators", "~ - NOT + ", ""],
   ])("with nested %s", (_, opening, closing) => {

@@ -109,6 +109,51 @@ describe("a cluster of format 7", () => {
     }
   });
 
+  it("gives all members the same objects at the upgrade, whether or not they have restored a snapshot", async () => {
+    const NEVER = Object.freeze(new Date(0));
+    type Lists = Readonly<Record<"open" | "done", readonly unknown[]>> & { rows: Table<unknown[]>; same?: unknown };
+    const steps: Record<string, (state: Lists) => Lists> = {
+      add(state) {
+        const items = [/b/.exec("abc"), { [Symbol.for("a")]: 1 }, NEVER, {}];
+        const rows = state.rows.with(1, [...items, items[3]]);
+        return { open: items, done: [items[3]], rows, same: rows };
+      },
+      ask: (state) => ({ ...state, done: [...state.done, state.open[2] === NEVER] }),
+      move({ open, done, rows, same }) {
+        const row = rows.get(1) ?? [];
+        const identities = [open[3] === done[0], row[3] === row[4], row[3] === open[3], rows === same];
+        return { open: [], done: [done[1], identities, ...open, ...row], rows };
+      },
+    };
+    const lists = {
+      reducer: (state: Lists, step: string) => steps[step]?.(state),
+      initial: { open: [], done: [], rows: new Table() },
+    };
+    const cluster = await earlierCluster();
+    for (const id of cluster.ids) await cluster.start(id, lists);
+    await cluster.dispatch("add", "ask");
+    await cluster.settle();
+    await cluster.run(cluster.store("b").node.takeSnapshot());
+    await cluster.rollOut(lists, ["b"]);
+    await cluster.run(cluster.store("a").node.upgrade());
+    await cluster.settle();
+    await cluster.dispatch("move");
+    await cluster.settle();
+    const items = [["b"], {}, NEVER, {}];
+    for (const state of cluster.states as Lists[])
+      expect(state.done).toStrictEqual([true, [false, false, false, false], ...items, ...items, {}]);
+    expect(cluster.warnings).toEqual([]);
+  });
+
+  it("gives a query its bytes as it gives them to an action", async () => {
+    const cluster = await earlierCluster();
+    const queries = { isBuffer: (_: unknown, bytes: unknown) => Buffer.isBuffer(bytes) };
+    for (const id of cluster.ids) await cluster.start(id, { ...program(), queries } as Program);
+    const store = await cluster.leader();
+    const ask = () => cluster.run((store.query as (...args: unknown[]) => Promise<unknown>)("isBuffer", Buffer.of(1)));
+    expect([await ask(), await cluster.run(store.node.upgrade()).then(ask)]).toEqual([false, true]);
+  });
+
   it.each([
     [7, false],
     [8, true],
@@ -129,6 +174,14 @@ describe("a cluster of format 7", () => {
     expect(await cluster.run(Promise.resolve(nodes[0]?.propose(Buffer.of(1))))).toMatchObject({ value: isKept });
     for (const node of nodes) await cluster.run(node.stop());
   });
+});
+
+test("a getter is refused in a large object too", async () => {
+  using _warnings = catchWarnings(/RXRAFT_LIKELY_BUG/);
+  const initial = Object.fromEntries(Array.from({ length: 100 }, (_, at) => [`k${at}`, at]));
+  const reducer = (state: object) => Object.defineProperty({ ...state }, "k7", { get: () => 8 });
+  await using cluster = await openTestStores({ ids: ["a"], initial, reducer });
+  await expect(cluster.member("a").dispatch(null)).rejects.toMatchObject(bugWith("state has the getter k7"));
 });
 
 describe("a snapshot", () => {
@@ -328,6 +381,13 @@ describe("a strict test", () => {
   ])("fails a reducer that reads the time with %s, and leaves the real time alone", async (_, read) => {
     await expect(play<unknown>(null, read)).rejects.toThrow(DivergedError);
     expect(formatter.format()).toBe(formatter.format(Date.now()));
+  });
+
+  it("lets a reducer recognise a Date by its constructor", async () => {
+    const reducer = (date: Date) =>
+      date.constructor === Date && new Date(5).constructor === Date ? date : (undefined as never);
+    await expect(play(new Date(1), reducer)).resolves.toBeUndefined();
+    expect(new Date().constructor).toBe(Date);
   });
 
   it("passes a reducer that formats a given time", async () => {

@@ -6,7 +6,7 @@ import { invariant } from "../../../core/invariant.js";
 import { bytesOf, type WillOwner, type Timer, type TimerEdit } from "../../../store/coordination/timer-table.js";
 import { timerCalls, type TimerScope } from "../../../store/context.js";
 import { kindOfException, safeMessageOf, UNEXPECTED, unwrapped } from "../../../store/exceptions.js";
-import { MisplacedOptionsError, requiringOptionsRead } from "../../../store/misplaced-options.js";
+import { MisplacedOptionsError } from "../../../store/misplaced-options.js";
 import { timerEdits } from "../../../store/reducer/timer-edits.js";
 import type { Reduced } from "../../../store/reducer/replicated-machine.js";
 import { rollBack } from "../../file/batch-transaction.js";
@@ -323,7 +323,8 @@ export class Trial {
       };
       const callee = calleeOf(program, name as string);
       const call = (copy: readonly unknown[]): unknown => requireFinished(invoke(callee.handler, context, copy));
-      return mustReadOptions ? requiringOptionsRead(callee, copyOfArguments(args), call) : call(copyOfArguments(args));
+      if (!mustReadOptions) return call(copyOfArguments(args));
+      return this.place.optionReads.require(callee, copyOfArguments(args), call, () => recording.writes.length > 0);
     });
   }
 
