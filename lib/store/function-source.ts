@@ -16,7 +16,7 @@ export class ParameterSource {
   constructor(handler: Handler, position: number) {
     const source = Function.prototype.toString.call(handler);
     const { parameters, body } = partsOf(source);
-    this.declaration = parameters && parameters[position];
+    this.declaration = parameters === null ? null : parameters[position];
     this.body = body;
     this.name = patternOfName(/^[\w$]+/.exec(this.declaration ?? "")?.[0]);
   }
@@ -28,7 +28,7 @@ export class ParameterSource {
   mayRead(keys: readonly string[]): boolean {
     const { declaration } = this;
     if (declaration === undefined) return false;
-    if (declaration === null || !declaration.startsWith("{")) return true;
+    if (declaration?.startsWith("{") !== true) return true;
     return /\.\.\.|[{,]\s*(\[|"")/.test(declaration) || keys.some((key) => declaration.includes(key));
   }
 

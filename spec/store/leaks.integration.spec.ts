@@ -127,7 +127,7 @@ test.each(Object.keys(BUGS))("the bug %s quotes its row", (bug) => {
 
 test.each([
   ["a reducer", (node: object) => openTestStores({ ...REDUCER, node } as never)],
-  ["a database", (node: object) => openTestDatabases({ ...DATABASE, node } as never)],
+  ["a database", (node: object) => openTestDatabases({ ...DATABASE, node })],
 ])("no bug of %s shows Ann a row of Bob, at first or on a repeat with her key", async (_, open) => {
   using warnings = catchWarnings(/./);
   const property = fc.property(cases, async (drawn) => {
@@ -192,7 +192,7 @@ describe("a cluster of format 7", () => {
     const migrations = { 1: { before: REDUCER.reducer, up: ({ bob }: { bob: string }) => meet("json", bob) } };
     const error = await cluster
       .start("a", { ...REDUCER, version: 1, migrations } as unknown as Program)
-      .catch((thrown: Error) => thrown);
+      .catch((thrown: unknown) => thrown);
     expect(error).toMatchObject({ name: "ConfigError", cause: { message: expect.stringContaining(MARKER) } });
     expect(JSON.stringify([(error as Error).message, cluster.events])).not.toContain(MARKER);
     expect(cluster.warnings.join()).toContain(MARKER);

@@ -231,7 +231,7 @@ test("a transaction's arguments, timers and results follow the table, also after
   const rows = await cluster.member("b").read((sql) => sql<{ nth: number; text: string }>`SELECT * FROM shown`);
   expect(Object.fromEntries(rows.map(({ nth, text }) => [nth, text]))).toEqual(shown);
   for (const [nth, tree] of ALL.entries())
-    if (!/more/.test(show(made(tree)))) expect(await resultOf("b", nth)).toBe(expected(tree, "result"));
+    if (!show(made(tree)).includes("more")) expect(await resultOf("b", nth)).toBe(expected(tree, "result"));
 });
 
 describe("a Buffer", () => {
@@ -283,7 +283,7 @@ describe("a Buffer", () => {
   );
 
   it("arrives at a replicatedMachine as a Uint8Array, which its state may keep", async () => {
-    const stateMachine = () => replicatedMachine((_: unknown, bytes: Uint8Array) => ({ bytes }), null as unknown);
+    const stateMachine = () => replicatedMachine((_: unknown, bytes: Uint8Array) => ({ bytes }), null);
     await using cluster = await openTestNodes({ stateMachine });
     expect((await cluster.member("a").propose(HASH)).value).toEqual({ ok: true });
     expect(show(await cluster.member("a").read())).toBe(show({ bytes: new Uint8Array(HASH) }));

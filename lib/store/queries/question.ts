@@ -18,6 +18,9 @@ export interface Question {
   readonly id?: number;
 }
 
+/** The default of the options of a call, which tells it from a call that passes `{}`. */
+export const NO_OPTIONS = {};
+
 /** What one remote store may follow at once. Any argument must fit `bytes` alone. */
 export const MAX_FOLLOWED = { queries: 100, bytes: 16 << 10 } as const;
 
@@ -29,7 +32,7 @@ export function questionOf(name: unknown, value: unknown, options?: unknown, cod
   if (!isName(name))
     throw new ConfigError([{ option: "name", value: name, allowed: `that of a query: 1 to ${MAX_NAME} characters` }]);
   const { bytes, buffers } = withoutBuffers(codec.encode(value));
-  const hasOptions = isRecord(options) && isRecord(value);
+  const hasOptions = options !== NO_OPTIONS && isRecord(options) && isRecord(value);
   const question = { name, argument: bytes.slice(), ...(buffers && { buffers }), ...(hasOptions && { hasOptions }) };
   if (bytesOf([question]) <= MAX_FOLLOWED.bytes) return question;
   throw new EncodingError(

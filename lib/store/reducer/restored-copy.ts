@@ -8,7 +8,7 @@
 import { freezeDate, isFrozenDate } from "../../base/codec/frozen-date.js";
 import { hiddenPartOf } from "../../base/codec/freeze.js";
 import { kindOf } from "../../base/codec/plain-data.js";
-import { copyOfTable, Table } from "../table/table.js";
+import { Table } from "../table/table.js";
 
 export function restoredCopyOf<S>(state: S): S {
   return copied(state, new Set()) as S;
@@ -31,7 +31,7 @@ function copied(value: unknown, ancestors: Set<unknown>): unknown {
 
 /** Two rows may share an object under the new rules too, so most rows need no copy. */
 function withCopiedRows(table: Table<unknown>): Table<unknown> {
-  let result = copyOfTable(table);
+  let result = table.copy();
   for (const [key, row] of table) if (!isAsRestored(row, new Set())) result = result.with(key, copied(row, new Set()));
   return result;
 }

@@ -130,6 +130,14 @@ export class Table<V, K extends Key = Key> extends Rows implements Iterable<[K, 
     return `Table(${this.size})${depth < 0 ? "" : rows}${this.size > first.size ? " …" : ""}`;
   }
 
+  /**
+   * Another table with the same rows.
+   * @internal
+   */
+  copy(): Table<V, K> {
+    return fill(new Table<V, K>(FILLED_LATER), new Contents(this.tree.clone(), this.sum));
+  }
+
   private changed(key: K, row: V | undefined, old: V | undefined): Table<V, K> {
     return fill(new Table<V, K>(FILLED_LATER), new Contents(this.tree.clone(), this.sum).set(keptKey(key), row, old));
   }
@@ -144,11 +152,6 @@ export function tableBuilder(): RowsBuilder {
     add: (key, row) => void contents.set(checkedKey(key), row),
     finish: () => fill(table, contents),
   };
-}
-
-/** Another table with the same rows. */
-export function copyOfTable<V, K extends Key>(table: Table<V, K>): Table<V, K> {
-  return fill(new Table<V, K>(FILLED_LATER), new Contents(table["tree"].clone(), table.sum));
 }
 
 function fill<V, K extends Key>(table: Table<V, K>, { tree, sum }: Contents<V>): Table<V, K> {

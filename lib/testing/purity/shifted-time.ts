@@ -39,7 +39,7 @@ function shiftedDate(now: () => number): Replacement[] {
   // Libraries recognise a date by `date.constructor === Date`.
   return [
     [globalThis, "Date", { value: shifted }],
-    [original.prototype as Date, "constructor", { value: shifted }],
+    [original.prototype, "constructor", { value: shifted }],
   ];
 }
 

@@ -392,7 +392,7 @@ describe("a strict test", () => {
 
   it("passes a reducer that formats a given time", async () => {
     await expect(
-      play("", (_, time) => formatter.format(time) + formatter.formatToParts(time).length),
+      play("", (_, time) => `${formatter.format(time)} ${formatter.formatToParts(time).length}`),
     ).resolves.toBeUndefined();
   });
 });
