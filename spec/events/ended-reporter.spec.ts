@@ -26,8 +26,9 @@ const ADVICE = "reporter: (event) => subject.next(event)";
 
 describe("a Subject that has ended", () => {
   it("is refused by the next node, once an earlier one has ended it", async () => {
-    await using cluster = await openTestStores({ ...SUM, ids: ["a"], node: { reporter: new Subject<RaftEvent>() } });
-    await expect(cluster.restart("a")).rejects.toThrow(ConfigError);
+    const options = { ...SUM, ids: ["a"], node: { reporter: new Subject<RaftEvent>() } };
+    await (await openTestStores(options)).close();
+    await expect(openTestStores(options)).rejects.toThrow(ConfigError);
   });
 
   it.each<[string, (reporter: Reporter) => unknown]>([
