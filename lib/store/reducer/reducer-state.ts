@@ -146,8 +146,10 @@ export class ReducerState<S, A> {
   /** Call it before the first entry of `STRICT_FORMAT`. Before any entry, the state is `initial`, which has passed its rules. */
   becomeStrict(): void {
     this.evolution.becomeStrict();
-    if (this.index > 0 && this.evolution.formOf().isFrozen)
-      this.replace(restoredCopyOf(this.stored().state), this.index);
+    if (this.index === 0 || !this.evolution.formOf().isFrozen) return;
+    const before = this.stored().state;
+    this.replace(restoredCopyOf(before), this.index);
+    this.recorder.noteSnapshot(this.index, before);
   }
 
   stored(): { readonly state: S; readonly index: LogIndex } {

@@ -50,7 +50,7 @@ export class TransitionRecorder<S, A> {
     this.noteReplacement({ id: idOf(index, 1), index, origin: "migration" }, before);
   }
 
-  /** Only this member's state has jumped, so the journal gets no row. */
+  /** The pipes have missed no action, so the journal gets no row. */
   noteSnapshot(index: LogIndex, before: S | undefined): void {
     this.noteReplacement({ id: idOf(index), index, origin: "snapshot" }, before);
   }

@@ -8,6 +8,7 @@ import {
   RaftError,
   type ReducerContext,
   Table,
+  type Transition,
 } from "rxraft";
 import { openTestStores } from "rxraft/testing";
 import { noChunks } from "../../../lib/base/chunks.js";
@@ -143,6 +144,27 @@ describe("a cluster of format 7", () => {
     for (const state of cluster.states as Lists[])
       expect(state.done).toStrictEqual([true, [false, false, false, false], ...items, ...items, {}]);
     expect(cluster.warnings).toEqual([]);
+  });
+
+  it("emits the state that the upgrade brings as a snapshot, so that the transitions have no gap", async () => {
+    const cluster = await earlierCluster();
+    for (const id of cluster.ids) await cluster.start(id, program());
+    const emitted = cluster.running.map(({ transitions }) => {
+      const values: Transition[] = [];
+      transitions.subscribe((value) => values.push(value));
+      return values;
+    });
+    await cluster.dispatch(["symbol"]);
+    await cluster.run(cluster.store("a").node.upgrade());
+    await cluster.settle();
+    await cluster.dispatch(["copy"], ["copy"]);
+    await cluster.settle();
+    for (const values of emitted) {
+      expect(values.map(({ origin }) => origin)).toEqual(["dispatch", "snapshot", "dispatch", "dispatch"]);
+      for (const [at, { before }] of values.slice(1).entries()) expect(before).toBe(values[at]?.after);
+      const rows = values.map(({ after }) => (after as State).rows.get(0));
+      expect(rows).toEqual([{ [Symbol.for("a")]: 1 }, {}, {}, {}]);
+    }
   });
 
   it("gives a query its bytes as it gives them to an action", async () => {

@@ -32,8 +32,8 @@ export const TIME_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "drops a timer that meets a bug",
-    file: "lib/store/sessions/judged-batch.ts",
-    edits: [["parks: command.format === PARKING_FORMAT", "parks: false"]],
+    file: "lib/store/reducer/reducer-state.ts",
+    edits: [['return kindOfException(error) !== "refusal";', "return false;"]],
     circumstances: TIMERS,
     expectedFailure: /a timer fires once, unless it is refused on purpose or cancelled/,
   },
