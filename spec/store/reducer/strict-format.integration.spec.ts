@@ -110,6 +110,22 @@ describe("a cluster of format 7", () => {
     }
   });
 
+  it("parks a timer whose bug its own rule knows", async () => {
+    const cluster = await earlierCluster();
+    const planning = (state: number, action: string, { at, now }: ReducerContext<string>) => {
+      if (action === "ring") throw new TypeError("a bug");
+      at("bell", now, "ring");
+      return state + 1;
+    };
+    for (const id of cluster.ids)
+      await cluster.start(id, { reducer: planning, context: true, initial: 0 } as unknown as Program);
+    await cluster.dispatch("plan");
+    await cluster.settle();
+    for (const { metrics } of cluster.running)
+      expect(metrics.value).toMatchObject({ versions: { agreed: { format: 7 } }, application: { timers: 1 } });
+    expect(cluster.warnings).toContainEqual(expect.stringContaining("a bug"));
+  });
+
   it("gives all members the same objects at the upgrade, whether or not they have restored a snapshot", async () => {
     const NEVER = Object.freeze(new Date(0));
     type Lists = Readonly<Record<"open" | "done", readonly unknown[]>> & { rows: Table<unknown[]>; same?: unknown };
