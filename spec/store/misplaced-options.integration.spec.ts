@@ -65,6 +65,14 @@ describe("options as the argument of a query", () => {
     await expect(test.member("a").query("mine", ANN, ANN)).rejects.toThrow(ConfigError);
   });
 
+  it("are refused beside an array, which is not the options of the call", async () => {
+    await using test = await open(({ user }, _filter) => user);
+    for (const store of [test.member("a"), await test.connect()]) {
+      await expect(store.query("mine", ANN, [] as never)).rejects.toThrow(ConfigError);
+      await expect(store.query("mine", ANN, {})).resolves.not.toBe("ann");
+    }
+  });
+
   it("pass in their place, and as a part of other data", async () => {
     await using test = await open(whoAmI);
     expect(await test.member("a").query("mine", undefined, ANN)).toBe("ann");

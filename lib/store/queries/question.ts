@@ -3,6 +3,7 @@ import type { Codec } from "../../base/ports.js";
 import { toBase64 } from "../../base/base64.js";
 import { withoutBuffers } from "../../base/codec/buffers.js";
 import { defaultCommandCodec, keepingBuffers } from "../../base/codec/index.js";
+import { isObject } from "../../base/fields.js";
 import { isName, MAX_NAME } from "../coordination/fields.js";
 
 /** The name of a query, and its argument as MessagePack. */
@@ -31,7 +32,7 @@ export function questionOf(name: unknown, value: unknown, options?: unknown, cod
   if (!isName(name))
     throw new ConfigError([{ option: "name", value: name, allowed: `that of a query: 1 to ${MAX_NAME} characters` }]);
   const { bytes, buffers } = withoutBuffers(codec.encode(value));
-  const hasOptions = options !== NO_OPTIONS && typeof options === "object" && typeof value === "object";
+  const hasOptions = options !== NO_OPTIONS && isObject(options) && !Array.isArray(options) && isObject(value);
   const question = { name, argument: bytes.slice(), ...(buffers && { buffers }), ...(hasOptions && { hasOptions }) };
   if (bytesOf([question]) <= MAX_FOLLOWED.bytes) return question;
   throw new EncodingError(
